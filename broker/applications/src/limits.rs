@@ -5,6 +5,7 @@
 
 use core::time::Duration;
 use raftline_machines::machine::RuntimeConfig;
+use raftline_shard::limits::FALLBACKS_LEVEL;
 
 /// The runtime's settings. It writes no snapshots, because these machines write their own.
 pub const RUNTIME: RuntimeConfig = RuntimeConfig {
@@ -22,6 +23,13 @@ pub const SESSIONS_MAX: usize = 1024;
 
 /// The memory for the replies that one group keeps for retries.
 pub const KEPT_REPLIES_BYTES_MAX: usize = 16 << 20;
+
+/// The most applied commands that one group remembers for retries, with or without their replies. It equals the number
+/// of empty replies that fit into [`KEPT_REPLIES_BYTES_MAX`].
+pub const KEPT_SEQUENCES_MAX: usize = KEPT_REPLIES_BYTES_MAX / OVERHEAD_BYTES;
+
+/// The feature level, 17, from which a group remembers a command whose reply it has dropped.
+pub const KEPT_SEQUENCES_LEVEL: u32 = FALLBACKS_LEVEL;
 
 /// The size of the commands that may wait for their commit on a leader.
 pub const WAITING_BYTES_MAX: usize = 16 << 20;

@@ -58,7 +58,7 @@ pub enum Answer {
     Unknown,
     /// The attempt had no effect, because its session was closed.
     SessionExpired,
-    /// The attempt had no effect, because the group no longer remembers whether its sequence was used.
+    /// The attempt had no effect, because the group no longer remembers its reply, or whether its sequence was used.
     SequenceExpired,
     /// The attempt had no effect, because the application could not handle it for this reason.
     Invalid(String),

@@ -19,8 +19,21 @@ pub enum LogRecord {
         term: Term,
         time: Timestamp,
         command: Command,
+        eviction: Eviction,
     },
     Part(Part),
+}
+
+/// The rule by which a group's sessions stay within their memory limit. The log names it, so that all replicas change
+/// to a later rule at the same command. They never change back.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Eviction {
+    /// Dropping a reply also expires all sequences up to it, even those that were never applied. Replicas whose replies
+    /// differ in size can then disagree. This is the rule of logs below feature level 17.
+    #[default]
+    RepliesAndSequences,
+    /// The sequence of a dropped reply is remembered. Only the number of sequences makes them expire.
+    RepliesOnly,
 }
 
 /// A piece of a snapshot. Commands can lie between the parts. A leader that fails leaves its snapshot incomplete.
@@ -66,7 +79,12 @@ impl LogRecord {
                 term,
                 time,
                 command,
+                eviction,
             } => {
+                let kind = match eviction {
+                    Eviction::RepliesAndSequences => LEGACY_COMMAND,
+                    Eviction::RepliesOnly => COMMAND,
+                };
                 let numbers = [
                     term.0,
                     time.0.cast_unsigned(),
@@ -74,7 +92,7 @@ impl LogRecord {
                     command.sequence,
                     command.floor,
                 ];
-                encode(COMMAND, &numbers, &command.bytes)
+                encode(kind, &numbers, &command.bytes)
             }
             Self::Part(part) => {
                 let kind = match &part.content {
@@ -96,10 +114,14 @@ impl LogRecord {
             OPEN_SESSION => Self::OpenSession {
                 nonce: fields.number()?,
             },
-            COMMAND => Self::Command {
+            kind @ (LEGACY_COMMAND | COMMAND) => Self::Command {
                 term: Term(fields.number()?),
                 time: Timestamp(fields.number()?.cast_signed()),
                 command: Command::read(fields)?,
+                eviction: match kind {
+                    COMMAND => Eviction::RepliesOnly,
+                    _ => Eviction::RepliesAndSequences,
+                },
             },
             kind @ (SESSIONS | STATE | LAST_STATE) => Self::Part(Part {
                 up_to: Offset(fields.number()?),
@@ -118,7 +140,8 @@ impl LogRecord {
 }
 
 const OPEN_SESSION: u8 = 1;
-const COMMAND: u8 = 2;
+const LEGACY_COMMAND: u8 = 2;
 const SESSIONS: u8 = 3;
 const STATE: u8 = 4;
 const LAST_STATE: u8 = 5;
+const COMMAND: u8 = 6;

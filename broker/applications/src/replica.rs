@@ -10,9 +10,9 @@ mod snapshot_writer;
 mod tests;
 
 use crate::application::{Application, Counts, Fault, Position};
-use crate::limits::{MESSAGE_BYTES_MAX, OVERHEAD_BYTES, WAITING_BYTES_MAX};
+use crate::limits::{KEPT_SEQUENCES_LEVEL, MESSAGE_BYTES_MAX, OVERHEAD_BYTES, WAITING_BYTES_MAX};
 use crate::messages::{Answer, Request};
-use crate::record::LogRecord;
+use crate::record::{Eviction, LogRecord};
 use crate::sessions::Sessions;
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, VecDeque};
@@ -47,6 +47,8 @@ pub struct Replica {
     schedule: Schedule,
     /// The least size of the commands between two snapshots.
     snapshot_bytes: u64,
+    /// The rule that this replica writes into the commands that it accepts.
+    eviction: Eviction,
     leader: Option<Leader>,
     /// A failure that the runtime has not taken yet.
     failure: Option<LoadError>,
@@ -74,6 +76,7 @@ impl Replica {
             sessions: Sessions::default(),
             schedule: Schedule::default(),
             snapshot_bytes: u64::MAX,
+            eviction: Eviction::default(),
             leader: None,
             failure: None,
         }
@@ -94,7 +97,10 @@ impl Replica {
                 term,
                 time,
                 command,
+                eviction,
             } => {
+                self.sessions.adopt(*eviction);
+
                 let position = Position {
                     offset,
                     term: *term,
@@ -133,6 +139,7 @@ impl Replica {
                     term,
                     time: now.wall,
                     command,
+                    eviction: self.eviction,
                 }
             }
         };
@@ -284,8 +291,14 @@ impl Machine for Replica {
         self.leader.as_mut()?.writer.due_trim.take()
     }
 
-    /// Does nothing: a group refers to no other log, and its sessions are set back together with its state.
-    fn history_changed(&mut self, _: Now, _: &LogHistory, _: &mut Outputs<Self>) {}
+    /// Notes only the feature level: a group refers to no other log, and its sessions are set back with its state.
+    fn history_changed(&mut self, _: Now, history: &LogHistory, _: &mut Outputs<Self>) {
+        self.eviction = if history.feature_level() >= KEPT_SEQUENCES_LEVEL {
+            Eviction::RepliesOnly
+        } else {
+            Eviction::RepliesAndSequences
+        };
+    }
 
     fn configure(&mut self, configs: &BTreeMap<String, String>) {
         self.snapshot_bytes = snapshot_bytes(configs);

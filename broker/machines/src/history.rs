@@ -14,6 +14,7 @@ pub struct LogHistory {
     topics: Topics,
     stamp: Option<HistoryStamp>,
     era_start: Option<HistoryStamp>,
+    feature_level: u32,
     /// The partition that stores the state machine.
     own: Option<(TopicId, PartitionIndex)>,
 }
@@ -37,6 +38,7 @@ impl LogHistory {
             topics: image.topics.clone(),
             stamp: image.stamp(),
             era_start: image.era_start(),
+            feature_level: image.feature_level,
             own: Some((topic, partition)),
         }
     }
@@ -51,6 +53,12 @@ impl LogHistory {
     #[must_use]
     pub const fn era_start(&self) -> Option<HistoryStamp> {
         self.era_start
+    }
+
+    /// Returns the cluster's feature level, which determines the formats that may be written.
+    #[must_use]
+    pub const fn feature_level(&self) -> u32 {
+        self.feature_level
     }
 
     /// Returns the last setback of the state machine's own log.

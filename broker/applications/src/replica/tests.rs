@@ -8,7 +8,9 @@ use crate::record::{Part, PartContent};
 use core::time::Duration;
 use raftline_machines::machine::{Integrity, State};
 use raftline_proto::batch::{Headers, Record};
+use raftline_proto::ids::{PartitionIndex, TopicId};
 use raftline_proto::time::Timestamp;
+use raftline_shard::image::MetadataImage;
 
 /// An application whose state is the concatenation of its commands.
 #[derive(Default)]
@@ -108,6 +110,7 @@ fn logged(command: Command) -> LogRecord {
         term: Term(1),
         time: Timestamp(258),
         command,
+        eviction: Eviction::RepliesAndSequences,
     }
 }
 
@@ -214,6 +217,41 @@ fn stored_records_keep_their_bytes() {
         let encoded = record.encode();
         assert_eq!(hex(&encoded), expected.replace(' ', ""));
         assert_eq!(LogRecord::decode(&encoded), Some(record));
+    }
+}
+
+fn set_feature_level(replica: &mut Replica, feature_level: u32) {
+    let image = MetadataImage {
+        feature_level,
+        ..MetadataImage::default()
+    };
+    let history = LogHistory::new(&image, TopicId(1), PartitionIndex(0));
+
+    replica.history_changed(Now::default(), &history, &mut Vec::new());
+}
+
+#[test]
+fn the_first_command_of_feature_level_17_changes_the_eviction_for_good() {
+    let mut leading = leader(u64::MAX);
+    let mut following = follower();
+    load(
+        &mut following,
+        0,
+        &LogRecord::OpenSession { nonce: SESSION.0 },
+    );
+
+    // The last command comes from a leader whose metadata lags.
+    for (offset, level, kind, last_byte) in [(1, 16, 2, 2), (2, 17, 6, 1), (3, 16, 2, 1)] {
+        set_feature_level(&mut leading, level);
+        let record = propose(&mut leading, offset, b"a").unwrap();
+        assert_eq!(record.encode()[0], kind);
+
+        commit(&mut leading, &record);
+        load(&mut following, offset, &record);
+        assert_eq!(following.sessions, leading.sessions);
+
+        // The sessions end with an empty reply, which is a 2, or with the mark of the later rule.
+        assert_eq!(following.sessions.encode().pop(), Some(last_byte));
     }
 }
 

@@ -130,6 +130,7 @@ impl CounterSafety {
                     term,
                     time,
                     command,
+                    ..
                 } => {
                     self.close_attempt(&command)?;
                     let floor = self.floors.entry(command.session).or_default();
@@ -241,6 +242,7 @@ mod tests {
     use super::*;
     use crate::check::fixtures::{GROUP, data, first_committed, life, must_fail, no_op};
     use bytes::Bytes;
+    use raftline_applications::record::Eviction;
     use raftline_proto::ids::Term;
     use raftline_proto::time::Timestamp;
 
@@ -263,6 +265,7 @@ mod tests {
             term: POSITION.term,
             time: POSITION.time,
             command,
+            eviction: Eviction::RepliesOnly,
         };
         let records = [record.clone(), record];
         let entries = [data(1, 1, 0, 2)];
