@@ -56,7 +56,8 @@ pub trait StateMachine: Send + 'static {
 #[non_exhaustive]
 pub struct EntryInfo {
     /// The Raft term of the leader that accepted the command. The pair of term and offset always grows, even after an
-    /// unsafe recovery, so it can serve as a fencing token.
+    /// unsafe recovery or a restore, so it can serve as a fencing token. A restore cannot know of restores or
+    /// recoveries that happened after its backup was taken, and may repeat their terms.
     pub term: u64,
     /// The command's position in the log. Offsets grow, but have gaps.
     pub offset: u64,

@@ -22,6 +22,7 @@ use raftline_proto::ids::{
     ClusterId, EntryId, GroupId, HardState, Incarnation, Index, Membership, NodeId, Offset,
     Position, Term,
 };
+use raftline_proto::limits::TERM_MAX;
 use raftline_proto::links::LinkPhase;
 use raftline_proto::metadata::{HistoryStamp, PartitionRecord, ReplicaChanges, Setback};
 use raftline_shard::controller::apply::apply;
@@ -29,7 +30,7 @@ use raftline_shard::controller::recovery::unused_producer_id;
 use raftline_shard::controller::snapshots;
 use raftline_shard::image::access::Access;
 use raftline_shard::image::{MetadataImage, TopicImage};
-use raftline_shard::limits::FEATURE_LEVEL_MAX;
+use raftline_shard::limits::{FEATURE_LEVEL_MAX, RECOVERY_TERMS};
 use raftline_shard::topic_configs::machines::machine_of;
 use raftline_storage::journal::{Redo, write_back};
 use raftline_storage::salvage::Remains;
@@ -265,7 +266,12 @@ impl Restore {
             for (index, record) in topic.partitions.iter_mut().enumerate() {
                 let source = partition_log(backups, record)?;
                 let stamp = HistoryStamp(image.next_group.0);
-                *record = placed(record, &hosts, source.as_ref(), stamp);
+                let mut restored = placed(record, &hosts, source.as_ref(), stamp);
+                if machine_of(&topic.configs).is_some() {
+                    skip_lost_terms(&mut restored, record);
+                }
+
+                *record = restored;
                 partitions.push(RestoredPartition {
                     name: format!("{}/{index}", topic.name),
                     record: record.clone(),
@@ -420,10 +426,12 @@ impl Restore {
                 .amendments
                 .get(&record.group)
                 .map_or(&[][..], Vec::as_slice);
+
+            // A partition without a term starts like a new one.
             let Some(changes) = record
                 .changes
                 .as_ref()
-                .filter(|_| source.is_some() || !batches.is_empty())
+                .filter(|changes| changes.settled > Term::ZERO)
             else {
                 continue;
             };
@@ -570,6 +578,25 @@ fn placed(
         replicas,
         changes: Some(Box::new(changes)),
     }
+}
+
+/// Raises the first term of a restored partition as an unsafe recovery does. An application's state machine uses terms
+/// as fencing tokens, and the old cluster may have reached later terms than its backup holds.
+fn skip_lost_terms(restored: &mut PartitionRecord, old: &PartitionRecord) {
+    let changes = restored.changes.get_or_insert_default();
+
+    // The metadata may know of a recovery that the copy of the log lacks.
+    let settled = old.changes.as_ref().map_or(Term::ZERO, |it| it.settled);
+    let recovered = old.recovery().map_or(Term::ZERO, |it| it.term);
+    changes.settled = changes.settled.max(settled).max(recovered);
+
+    // The remaining terms must suffice for elections.
+    if changes.settled.0 <= TERM_MAX - 2 * RECOVERY_TERMS {
+        changes.settled = Term(changes.settled.0 + RECOVERY_TERMS);
+    }
+
+    // Even a partition without a backup now gets a log, which starts with this assignment.
+    changes.wish = 1;
 }
 
 /// Returns the `nodes` that had the topic's state machine. Returns all of them if none had it, so that the log is kept.
@@ -785,7 +812,89 @@ fn inherited(old: &MetadataImage, cluster: (ClusterId, String)) -> MetadataImage
 #[cfg(test)]
 mod tests {
     use super::*;
+    use raftline_proto::ids::TopicId;
     use raftline_proto::links::LinkRecord;
+    use raftline_shard::topic_configs::machines;
+    use raftline_storage::SimDisk;
+    use std::collections::BTreeSet;
+
+    /// Plans the restore of an application's group and of a plain topic, from a backup that was taken in `term`.
+    fn from_bucket(term: u64) -> Restore {
+        let mut old = MetadataImage {
+            cluster: Some((ClusterId(1), "old".into())),
+            next_group: GroupId(3),
+            ..MetadataImage::default()
+        };
+
+        for (number, name, configs) in [
+            (1_u8, "group", machines::configs("counter", None)),
+            (2_u8, "plain", BTreeMap::new()),
+        ] {
+            let partition = PartitionRecord {
+                group: GroupId(number.into()),
+                replicas: vec![NodeId(1)],
+                changes: None,
+            };
+            let topic = TopicImage::new(
+                TopicId(number.into()),
+                name.into(),
+                vec![partition],
+                configs,
+            );
+            old.topics.insert(Arc::new(topic));
+        }
+
+        let cut = Cut {
+            term: Term(term),
+            ..Cut::default()
+        };
+        Restore::of_cuts(&old, |_| &cut, &BTreeSet::from([NodeId(1)]), ClusterId(2)).unwrap()
+    }
+
+    /// Writes the data directory of a plan that copies no files, and plans the restore of that directory.
+    fn from_directory(earlier: &Restore) -> Restore {
+        let disk = SimDisk::new();
+        let directory = Path::new("/data");
+        earlier
+            .write_groups(&disk, directory, NodeId(1), |_, _, _| Ok(()))
+            .unwrap();
+
+        let backup = Backup::new(disk, directory, 1, None).unwrap();
+        Restore::of_backups(&BTreeMap::from([(NodeId(1), backup)]), ClusterId(3)).unwrap()
+    }
+
+    fn first_terms(restore: &Restore) -> Vec<u64> {
+        restore
+            .partitions
+            .iter()
+            .map(|partition| partition.record.changes.as_ref().unwrap().settled.0)
+            .collect()
+    }
+
+    #[test]
+    fn a_restore_skips_the_terms_that_a_state_machine_may_have_seen() {
+        let first = from_bucket(4);
+        assert_eq!(first_terms(&first), [5 + RECOVERY_TERMS, 5]);
+
+        let second = from_directory(&first);
+        assert_eq!(first_terms(&second), [6 + 2 * RECOVERY_TERMS, 6]);
+
+        let last = from_bucket(TERM_MAX - RECOVERY_TERMS);
+        assert_eq!(first_terms(&last), [TERM_MAX - RECOVERY_TERMS + 1; 2]);
+    }
+
+    #[test]
+    fn a_state_machine_whose_log_is_lost_starts_in_a_later_term() {
+        let mut only_metadata = from_bucket(4);
+        only_metadata.partitions.clear();
+
+        let empty = from_directory(&only_metadata);
+        assert_eq!(first_terms(&empty), [5 + 2 * RECOVERY_TERMS, 0]);
+
+        let written = from_directory(&empty);
+        let log = written.partitions[0].source.as_ref().unwrap();
+        assert_eq!(log.last.term, Term(5 + 2 * RECOVERY_TERMS));
+    }
 
     #[test]
     fn a_restore_keeps_the_topic_defaults() {

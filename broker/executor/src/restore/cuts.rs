@@ -1,6 +1,6 @@
 //! Plans a cluster from a backup in the bucket, which has the metadata and one cut per partition.
 
-use super::{Restore, RestoreError, RestoredPartition, inherited};
+use super::{Restore, RestoreError, RestoredPartition, inherited, skip_lost_terms};
 use raftline_proto::ids::{ClusterId, GroupId, NodeId, Offset, Term};
 use raftline_proto::link_state::LinkState;
 use raftline_proto::manifest::Manifest;
@@ -73,12 +73,17 @@ impl Restore {
 
             for (index, record) in topic.partitions.iter_mut().enumerate() {
                 let count = record.wanted().chain(record.awaited()).count();
-                *record = continued(
+                let mut restored = continued(
                     record,
                     spread(&mut loads, &hosts, count),
                     cut_of(record.group),
                     stamp,
                 );
+                if machine_of(&topic.configs).is_some() {
+                    skip_lost_terms(&mut restored, record);
+                }
+
+                *record = restored;
                 partitions.push(RestoredPartition {
                     name: format!("{}/{index}", topic.name),
                     record: record.clone(),
