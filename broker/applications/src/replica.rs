@@ -206,6 +206,7 @@ impl Machine for Replica {
     type Cursor = ();
 
     const FOLLOWERS_ANSWER: bool = true;
+    const ANSWERS_EACH_RECORD: bool = true;
 
     fn lead(&mut self, now: Now, term: Term, outputs: &mut Outputs<Self>) {
         // The previous leader may have failed between its snapshot and the deletion of the log.

@@ -208,10 +208,22 @@ pub(crate) fn batch_of(
 pub fn answered<M: Machine>(
     runtime: &mut Runtime<M>,
     now: Now,
-    (ticket, reply): (Ticket, OutReply),
+    reply: (Ticket, OutReply),
     actions: &mut Actions<M>,
 ) {
-    let mut pass = |reply: LogReply<'_>| runtime.answered(now, ticket, reply, actions);
+    answered_with(runtime, now, reply, actions, &mut |_| {});
+}
+
+/// Does the same as [`answered`], and lets `respond` send responses early; see [`Runtime::answered_with`].
+pub fn answered_with<M: Machine>(
+    runtime: &mut Runtime<M>,
+    now: Now,
+    (ticket, reply): (Ticket, OutReply),
+    actions: &mut Actions<M>,
+    respond: &mut dyn FnMut(&mut Actions<M>),
+) {
+    let mut pass =
+        |reply: LogReply<'_>| runtime.answered_with(now, ticket, reply, actions, respond);
     match reply {
         OutReply::Described { description, .. } if description.failure.is_none() => {
             pass(LogReply::State(state_of(&description)));

@@ -77,6 +77,10 @@ pub trait Machine: State {
     /// Whether followers answer some requests; see [`Freshness`].
     const FOLLOWERS_ANSWER: bool = false;
 
+    /// Whether [`Machine::apply`] may be slow. The responses to a record then do not wait for the rest of its batch, so
+    /// they must not depend on it.
+    const ANSWERS_EACH_RECORD: bool = false;
+
     /// Starts leading. Called once this replica leads in `term` and has loaded all committed records.
     fn lead(&mut self, now: Now, term: Term, outputs: &mut Outputs<Self>);
 

@@ -79,7 +79,8 @@ pub struct LoadProgress {
     pub has_reached_end: bool,
 }
 
-/// An effect that the caller must perform. Actions must be performed in order.
+/// An effect that the caller must perform. Actions must be performed in order, except as
+/// [`Runtime::answered_with`] allows.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action<A> {
     /// Sends a request to the log.
@@ -223,6 +224,19 @@ impl<M: Machine> Runtime<M> {
         reply: LogReply<'_>,
         actions: &mut Actions<M>,
     ) {
+        self.answered_with(now, ticket, reply, actions, &mut |_| {});
+    }
+
+    /// Does the same as [`Runtime::answered`], and calls `respond` between the records of a committed batch if the
+    /// machine has [`Machine::ANSWERS_EACH_RECORD`]. `respond` may remove and send each [`Action::Respond`].
+    pub fn answered_with(
+        &mut self,
+        now: Now,
+        ticket: Ticket,
+        reply: LogReply<'_>,
+        actions: &mut Actions<M>,
+        respond: &mut dyn FnMut(&mut Actions<M>),
+    ) {
         let confirmed = if let LogReply::Confirmed(end) = reply {
             Some(end)
         } else {
@@ -235,7 +249,7 @@ impl<M: Machine> Runtime<M> {
         } else if self.reads.awaits(ticket) {
             self.barrier_passed(now, confirmed, actions);
         } else if leadership.is_some_and(|leadership| leadership.writer.awaits(ticket)) {
-            self.appended(now, reply, actions);
+            self.appended(now, reply, actions, respond);
         } else if leadership.is_some_and(|leadership| leadership.reads.awaits(ticket)) {
             self.confirmed(now, confirmed, actions);
         }

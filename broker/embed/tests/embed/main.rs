@@ -11,5 +11,6 @@ mod operations;
 mod released_data;
 mod released_examples;
 mod security;
+mod slow_machine;
 mod stopped_replicas;
 mod verification;

@@ -5,7 +5,7 @@ use super::reads::LeaderReads;
 use super::snapshots::{Part, Snapshots};
 use super::writer::{Appended, Writer};
 use super::{Action, Actions, LogReply, LogRequest, Runtime, RuntimeEvent};
-use crate::machine::{Abort, Machine};
+use crate::machine::{Abort, Machine, Outputs};
 use alloc::format;
 use alloc::vec::Vec;
 use raftline_proto::ids::{Offset, Term};
@@ -92,13 +92,19 @@ impl<M: Machine> Runtime<M> {
     }
 
     /// Handles the result of the append in flight.
-    pub(super) fn appended(&mut self, now: Now, reply: LogReply<'_>, actions: &mut Actions<M>) {
+    pub(super) fn appended(
+        &mut self,
+        now: Now,
+        reply: LogReply<'_>,
+        actions: &mut Actions<M>,
+        respond: &mut dyn FnMut(&mut Actions<M>),
+    ) {
         let LogReply::Appended(outcome) = reply else {
             return self.step_down(now, Abort::Unknown, actions);
         };
 
         let (abort, why) = match outcome {
-            Ok(base_offset) => return self.committed(now, base_offset, actions),
+            Ok(base_offset) => return self.committed(now, base_offset, actions, respond),
             Err(ProduceError::DiskFull { free_bytes, reserve_bytes }) => (
                 Abort::DiskFull,
                 format!("the disk is full: {free_bytes} bytes are free, and {reserve_bytes} must stay free"),
@@ -151,7 +157,13 @@ impl<M: Machine> Runtime<M> {
         self.write_next(now, actions);
     }
 
-    fn committed(&mut self, now: Now, base_offset: Offset, actions: &mut Actions<M>) {
+    fn committed(
+        &mut self,
+        now: Now,
+        base_offset: Offset,
+        actions: &mut Actions<M>,
+        respond: &mut dyn FnMut(&mut Actions<M>),
+    ) {
         let Some(leadership) = &mut self.leadership else {
             return;
         };
@@ -169,11 +181,16 @@ impl<M: Machine> Runtime<M> {
             actions.push(Action::Report(RuntimeEvent::WritesAgain));
         }
 
-        let mut outputs = Vec::new();
+        let mut outputs = Outputs::<M>::new();
         match batch {
             Appended::Records(records) => {
                 leadership.snapshots.count_records(records.len());
                 for record in records.iter() {
+                    if M::ANSWERS_EACH_RECORD && !outputs.is_empty() {
+                        self.perform(now, core::mem::take(&mut outputs), actions);
+                        respond(actions);
+                    }
+
                     self.machine.apply(now, record, &mut outputs);
                 }
                 self.machine.state_changed(&mut outputs);

@@ -178,10 +178,7 @@ impl<M: Machine> MachineDriver<M> {
                     }
                     self.backlog.extend(requests.drain(..));
                 }
-                Some((ticket, reply)) = self.replies.recv() => {
-                    let now = self.links.clock.now();
-                    machine_log::answered(&mut self.runtime, now, (Ticket(ticket), reply), &mut self.actions);
-                }
+                Some((ticket, reply)) = self.replies.recv() => self.handle_reply(Ticket(ticket), reply),
                 Some((ticket, succeeded)) = self.call_results.recv(), if self.caller.is_some() => {
                     self.runtime.call_returned(self.links.clock.now(), ticket, succeeded, &mut self.actions);
                 }
@@ -243,6 +240,32 @@ impl<M: Machine> MachineDriver<M> {
         self.waiting.insert(id, answer);
         self.runtime
             .handle_request(now, id, request, freshness, &mut self.actions);
+    }
+
+    /// Passes the shard's reply to the runtime. Applying a batch can take longer than its first callers wait, so their
+    /// responses are sent meanwhile.
+    fn handle_reply(&mut self, ticket: Ticket, reply: OutReply) {
+        let now = self.links.clock.now();
+        let waiting = &mut self.waiting;
+        let traffic = &mut self.traffic;
+
+        let mut respond = |actions: &mut Vec<Action<M::Answer>>| {
+            for action in actions.extract_if(.., |action| matches!(action, Action::Respond { .. }))
+            {
+                if let Action::Respond { request, answer } = action {
+                    traffic.read += M::served_bytes(&answer);
+                    drop(waiting.remove(&request).map(|sender| sender.send(answer)));
+                }
+            }
+        };
+
+        machine_log::answered_with(
+            &mut self.runtime,
+            now,
+            (ticket, reply),
+            &mut self.actions,
+            &mut respond,
+        );
     }
 
     fn drop_abandoned_reads(&mut self) {
