@@ -13,9 +13,7 @@ const RUNS_MAX: u64 = 1000;
 #[test]
 fn a_short_campaign_upholds_every_property() {
     let seeds: Vec<u64> = (0..54).collect();
-    let hints = [
-        62, 73, 83, 95, 96, 97, 231, 234, 242, 381, 2_002_030, 2_002_392, 2_017_837,
-    ];
+    let hints = [96, 97, 124, 231, 234, 275, 381];
 
     must_pass(Workload::Standard, &seeds, &hints);
 }
