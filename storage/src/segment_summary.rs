@@ -10,7 +10,7 @@ use raftline_proto::transactions::{Marker, Outcome, Serial};
 use std::collections::{BTreeMap, VecDeque};
 
 /// A subset of a committed segment's entries in index order: the first and the last, all commands and memberships, the
-/// last batches of each idempotent producer, and the last batch without one, which tells the segment's age. It also has
+/// last batches of each idempotent producer, and the last batch without one, which gives the segment's age. It also has
 /// the first batch of each aborted or open transaction, and the marker that ends any transaction with a batch in the
 /// subset or in an earlier segment. Batches other than markers are reduced to their headers.
 pub type SegmentSummary = Vec<Entry>;
