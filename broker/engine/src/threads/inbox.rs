@@ -518,9 +518,12 @@ mod tests {
             sender.push(number, 0, Class::Client).unwrap();
         }
 
-        // The final park of zero length adds one wake-up.
+        // The final park of zero length adds one wake-up. So does an `unpark` that is preempted before its system call.
         let wakes = consumer.join().unwrap();
-        assert!(wakes <= PUSHES + 1, "{wakes} wake-ups for {PUSHES} pushes");
+        assert!(
+            wakes <= PUSHES + PUSHES / 10,
+            "{wakes} wake-ups for {PUSHES} pushes"
+        );
     }
 
     #[test]
