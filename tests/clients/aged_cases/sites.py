@@ -1,0 +1,107 @@
+"""A cluster with the data of a long life: compacted logs with a long past, and large tables."""
+
+import pathlib
+import urllib.request
+
+from balancing_cases.sites import BalancedSite
+from directory_bucket import DirectoryBucket
+from harness import TARGET, Cluster
+from link_cases.sites import BROKER, TIMEOUT, Site, same
+
+from . import logs
+
+RELEASE = TARGET.resolve() / "releases/afb9fc2e/debug/raftline"
+COMPACTED_TOPICS = ("__consumer_offsets", "settings")
+TABLES = ("etcd", "redis")
+LOADING_SECONDS_MAX = 600
+
+
+class AgedSite(BalancedSite):
+    """Three brokers with a bucket. They run this checkout's broker, or afb9fc2e's until they are upgraded."""
+
+    def __init__(self, is_released: bool = False) -> None:
+        super().__init__(3)
+        self.bucket = DirectoryBucket()
+        self.flags |= {"bucket": self.bucket.path, "backup-interval-ms": 0, "shards": 1}
+        self.released_brokers = {1, 2, 3} if is_released else set()
+        # The Raft groups of the logs that have a past, by partition.
+        self.aged_groups: dict[str, int] = {}
+
+        self.released_binary = self.directory / "raftlined"
+        self.released_binary.symlink_to(RELEASE)
+
+    def finding(self, broker: int) -> list[str]:
+        return [*super().finding(broker), "--backup-all-topics"]
+
+    def listeners(self, broker: int) -> list[str]:
+        return [*Cluster.listeners(self, broker), f"--redis=127.0.0.1:{self.redis[broker - 1]}"]
+
+    def start(self, broker: int) -> None:
+        self.binary: pathlib.Path = self.released_binary if broker in self.released_brokers else BROKER
+        super().start(broker)
+
+    def fill(self, table_keys: int) -> None:
+        self.ok("topic create orders")
+        self.produce("orders", "a", "b", "c")
+        self.commit("billing", "orders", 2)
+
+        self.ok("topic create settings -c cleanup.policy=compact")
+        self.ok("produce settings -K =", "owner=alice\n")
+        self.ok("produce settings -K =", "version=last\n")
+
+        for table, kind in zip(TABLES, ("", "--redis"), strict=True):
+            line = f"bench table --table {table} {kind} --keys {table_keys} --size 20 --reads 100 --pipeline 64 --duration 1"
+            done = self.cli(f"{line} --timeout {TIMEOUT}", LOADING_SECONDS_MAX)
+            assert done.returncode == 0, done.stdout
+
+    def stop_and_age(self, past_batches: int) -> None:
+        """Stops the brokers, and adds a past to the logs of the group `billing` and the topic `settings`."""
+        partitions = [partition for topic in COMPACTED_TOPICS for partition in self.partitions(topic)]
+        data_dirs = [self.data_dir(broker) for broker in self.processes]
+        for broker in list(self.processes):
+            self.stop(broker)
+
+        for partition in partitions:
+            if logs.has_records(data_dirs[0], partition["group"]):
+                logs.add_past(data_dirs, partition["group"], past_batches)
+                self.aged_groups[f"{partition['topic']}/{partition['partition']}"] = partition["group"]
+        same(len(self.aged_groups), len(COMPACTED_TOPICS))
+
+    def wait_until_loaded(self) -> None:
+        done = self.cli(f"cluster health --wait --timeout {LOADING_SECONDS_MAX}", LOADING_SECONDS_MAX + TIMEOUT)
+        assert done.returncode == 0, done.stdout
+
+    def roll(self) -> None:
+        """Follows the rolling restart of docs/operations.md. Each broker comes back with this checkout's program."""
+        for broker in list(self.processes):
+            self.wait_until_loaded()
+            self.stop(broker)
+            self.released_brokers.discard(broker)
+            self.start(broker)
+
+        self.wait_until_loaded()
+
+    def appended_bytes(self, broker: int) -> int:
+        """Returns the bytes that the broker has written to its logs, including the segment files that it has received."""
+        with urllib.request.urlopen(f"{self.registries[broker - 1]}/metrics", timeout=TIMEOUT) as page:
+            lines = page.read().decode().splitlines()
+
+        return next(int(float(line.split()[-1])) for line in lines if line.startswith("raftline_log_appended_bytes_total"))
+
+    def move_to(self, broker: int, partition: str) -> float:
+        """Moves an aged partition's replica and leader, and returns the bytes received as a multiple of the log's size."""
+        size = logs.log_bytes(self.data_dir(1), self.aged_groups[partition])
+        before = self.appended_bytes(broker)
+
+        self.ok(f"partition move {partition} --replicas {broker},1,2 --timeout {TIMEOUT}")
+        return (self.appended_bytes(broker) - before) / size
+
+
+def check_contents(site: Site, past_batches: int, table_keys: int) -> None:
+    """Checks the data of `AgedSite.fill` and `AgedSite.stop_and_age`."""
+    same(site.offsets("billing"), ["orders,0,2"])
+    same(site.records("settings")[0], "0:alice")
+    same(site.records("settings")[-1], f"{past_batches + 2}:last")
+
+    for table in TABLES:
+        same(len(site.ok(f"table scan {table} --prefix bench: --keys-only").split()), table_keys)
