@@ -26,6 +26,8 @@ ROOT = pathlib.Path(__file__).resolve().parents[2]
 TARGET = pathlib.Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target"))
 BROKERS = 3
 CLI = os.environ.get("RAFTLINE", TARGET / "debug/raftline")
+# librdkafka drops its bootstrap connections once it knows the brokers, and reports the requests that were still on them.
+BOOTSTRAP_DROPPED = "Local: Broker handle destroyed"
 
 
 def wait_for(what, condition, seconds=30):
@@ -472,7 +474,7 @@ class Cases:
     def warnings(self, text, expected):
         if self.warning is None:
             return []
-        lines = [line for line in text.splitlines() if self.warning.search(line)]
+        lines = [line for line in text.splitlines() if self.warning.search(line) and BOOTSTRAP_DROPPED not in line]
         return [line for line in lines if expected is None or not expected.search(line)]
 
     def finish(self, cluster):

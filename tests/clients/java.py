@@ -102,4 +102,5 @@ class Java:
 def check_warnings(said, expected=None):
     lines = [line for line in said.splitlines() if re.match(r"\[.*\] (WARN|ERROR) ", line)]
     lines = [line for line in lines if expected is None or not expected.search(line)]
-    assert not lines, "\n".join(lines)
+    causes = [line for line in said.splitlines() if re.match(r"(Caused by: )?[\w.]+Exception", line)]
+    assert not lines, "\n".join(lines + causes)
