@@ -246,15 +246,12 @@ impl<M: Machine> MachineDriver<M> {
     /// responses are sent meanwhile.
     fn handle_reply(&mut self, ticket: Ticket, reply: OutReply) {
         let now = self.links.clock.now();
-        let waiting = &mut self.waiting;
-        let traffic = &mut self.traffic;
 
-        let mut respond = |actions: &mut Vec<Action<M::Answer>>| {
+        let mut send_answers = |actions: &mut Vec<Action<M::Answer>>| {
             for action in actions.extract_if(.., |action| matches!(action, Action::Respond { .. }))
             {
                 if let Action::Respond { request, answer } = action {
-                    traffic.read += M::served_bytes(&answer);
-                    drop(waiting.remove(&request).map(|sender| sender.send(answer)));
+                    Self::respond(self.waiting.remove(&request), answer, &mut self.traffic);
                 }
             }
         };
@@ -264,8 +261,21 @@ impl<M: Machine> MachineDriver<M> {
             now,
             (ticket, reply),
             &mut self.actions,
-            &mut respond,
+            &mut send_answers,
         );
+    }
+
+    fn respond(
+        client: Option<oneshot::Sender<M::Answer>>,
+        answer: M::Answer,
+        traffic: &mut Traffic,
+    ) {
+        traffic.read += M::served_bytes(&answer);
+
+        // The client may have disconnected.
+        if let Some(client) = client {
+            drop(client.send(answer));
+        }
     }
 
     fn drop_abandoned_reads(&mut self) {
@@ -290,14 +300,8 @@ impl<M: Machine> MachineDriver<M> {
                             caller(call, ticket, self.call_sender.clone());
                         }
                     }
-                    // The client may have disconnected.
                     Action::Respond { request, answer } => {
-                        self.traffic.read += M::served_bytes(&answer);
-                        drop(
-                            self.waiting
-                                .remove(&request)
-                                .map(|sender| sender.send(answer)),
-                        );
+                        Self::respond(self.waiting.remove(&request), answer, &mut self.traffic);
                     }
                     Action::Report(event) => self.report(event),
                 }
