@@ -238,6 +238,12 @@ impl<D: Disk> Log<D> {
         extent
     }
 
+    /// Returns the entry through which the log is compacted. Only committed entries are compacted.
+    #[must_use]
+    pub fn compacted_through(&self) -> Index {
+        self.clean().0
+    }
+
     /// Returns the entry through which the log is compacted, and the offset below which its tombstones were removed.
     pub(crate) fn clean(&self) -> (Index, Offset) {
         let ranges = self

@@ -14,7 +14,7 @@ use crate::segment::{
 };
 use crate::segment_times::SegmentTimes;
 use crate::write_buffer::EntryPlace;
-use raftline_proto::ids::{EntryId, Offset};
+use raftline_proto::ids::{EntryId, Offset, Position};
 use raftline_proto::time::Timestamp;
 use std::io::{self, IoSlice};
 use std::sync::Arc;
@@ -47,6 +47,11 @@ impl<D: Disk> Log<D> {
             return Ok(());
         }
 
+        self.roll_at(self.written_position())
+    }
+
+    /// Starts a new segment after the last entry. `base_position` must not be below any position in use.
+    pub(crate) fn roll_at(&mut self, base_position: Position) -> io::Result<()> {
         // Replace an empty sealed segment, which is useless.
         let has_entries = self
             .segments
@@ -58,7 +63,7 @@ impl<D: Disk> Log<D> {
             self.segments.len().saturating_sub(1)
         };
 
-        self.open_segment(keep_count, self.last(), self.next_offset())
+        self.open_segment_at(keep_count, self.last(), self.next_offset(), base_position)
     }
 
     /// Creates a segment that continues after `previous`, and places it after the first `keep_count` segments. The
@@ -68,6 +73,16 @@ impl<D: Disk> Log<D> {
         keep_count: usize,
         previous: EntryId,
         base_offset: Offset,
+    ) -> io::Result<()> {
+        self.open_segment_at(keep_count, previous, base_offset, self.written_position())
+    }
+
+    fn open_segment_at(
+        &mut self,
+        keep_count: usize,
+        previous: EntryId,
+        base_offset: Offset,
+        base_position: Position,
     ) -> io::Result<()> {
         assert!(
             !self.read_only,
@@ -102,7 +117,6 @@ impl<D: Disk> Log<D> {
             SegmentStart::Continues
         };
 
-        let base_position = self.written_position();
         let before = keep_count
             .checked_sub(1)
             .map(|nth| &self.segments[nth])

@@ -2,14 +2,15 @@
 //!
 //! A segment arrives in chunks, into a staging file in the log's directory. Once complete, it is verified, fsynced and
 //! renamed to mark it as complete. All segments of a transfer then replace the log atomically, when the first segment
-//! is renamed into place. Until then, recovery ignores the others, because they do not continue the old log.
+//! is renamed into place. Until then, recovery ignores the others, because they do not continue the old log, or
+//! because a fence keeps them from doing so.
 
 use crate::allocate::whole_pages;
 use crate::deferred::DeferredRead;
 use crate::disk::{Disk, DiskFile};
 use crate::error::InstallError;
 use crate::footer;
-use crate::log::Log;
+use crate::log::{Log, LogOptions};
 use crate::recover::{Footers, Reader, Scanned, recover, scan_entries};
 use crate::segment::{
     CompactedRange, HEAD_BYTES_MAX, Segment, SegmentHeader, SegmentStart, u64_at,
@@ -192,7 +193,14 @@ impl<D: Disk> Staging<D> {
         let mut last = range.previous;
         let mut renames = Vec::new();
 
-        for (sequence, listed) in (old.next_sequence..).zip(manifest.chunks_exact(24)) {
+        // A fence takes the old log's next sequence.
+        let overlaps = old
+            .segments
+            .last()
+            .is_some_and(|segment| segment.up_to > range.previous.index.next());
+        let first_sequence = old.next_sequence + u64::from(overlaps);
+
+        for (sequence, listed) in (first_sequence..).zip(manifest.chunks_exact(24)) {
             let segment = SealedSegment {
                 first: Index(u64_at(listed, 0)),
                 bytes: u64_at(listed, 8),
@@ -225,6 +233,10 @@ impl<D: Disk> Staging<D> {
             .filter(|_| last == range.last)
             .ok_or_else(|| failed(misfit()))?;
 
+        if overlaps && !later.is_empty() {
+            self.fence(floor, position)?;
+        }
+
         for step in [later, std::slice::from_ref(first)] {
             for (from, to) in step {
                 self.disk.rename(from, to).map_err(failed)?;
@@ -240,6 +252,33 @@ impl<D: Disk> Staging<D> {
         }
 
         Ok(position)
+    }
+
+    /// Durably ends the old log with an empty segment at `position`, which lies above the received segments.
+    ///
+    /// Recovery attaches no segment to one with a higher position. Without the fence, a crash between the renames could
+    /// attach a received segment to the middle of the old log, and so void acknowledged entries.
+    fn fence(&self, floor: Position, position: Position) -> Result<(), InstallError> {
+        let failed = |source| InstallError::Io {
+            file: self.dir.clone(),
+            source,
+        };
+        let options = LogOptions {
+            segment_bytes: u64::MAX,
+            segment_ms: i64::MAX,
+        };
+
+        // Opening makes the last entry durable. The fence would be lost with that entry.
+        let mut log = Log::open(self.disk.clone(), &self.dir, self.group, options, floor)
+            .map_err(|error| failed(io::Error::other(error)))?;
+        log.roll_at(position).map_err(failed)?;
+
+        log.begin_sync()
+            .map_or(Ok(()), |ticket| ticket.run())
+            .map_err(|source| InstallError::SyncFailed {
+                file: self.dir.clone(),
+                source,
+            })
     }
 
     /// Removes the received segment files that start at or before `through`. Any that remain are found when the log is

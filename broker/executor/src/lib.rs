@@ -80,6 +80,7 @@ use open_logs::OpenLogs;
 use repair::Repairs;
 use replica_reads::{OffsetSearch, Replicate};
 use shipping::Shipments;
+pub use shipping::ShippingThresholds;
 pub use shortages::MissingResources;
 use shortages::Shortages;
 use space_wait::SpaceWait;

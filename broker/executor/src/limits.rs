@@ -70,7 +70,7 @@ pub const REPAIR_BYTES_MAX: u64 = 4 << 20;
 /// segment. A smaller segment needs none, because scanning it takes a single read.
 pub const FOOTER_FROM_BYTES: u64 = 256 << 10;
 
-/// Sealed segments are copied to an empty replica as files if Raft would send at least this many bytes for them. For
+/// Sealed segments are copied to a replica as files only if Raft would send at least this many bytes for them. For
 /// less data, ordinary replication is faster.
 pub const SHIPPED_BYTES_MIN: u64 = 256 << 10;
 

@@ -295,6 +295,7 @@ impl<D: Disk> Executor<D> {
                 .map(|(last, _)| last.id.index);
             let commit_hint = state
                 .commit_hint
+                .max(open.log.compacted_through())
                 .min(last.index)
                 .max(outlined.unwrap_or_default());
 

@@ -1,4 +1,4 @@
-//! Copies sealed segment files from a leader to an empty replica, which is called segment shipping. The sender reads
+//! Copies sealed segment files from a leader to another replica, which is called segment shipping. The sender reads
 //! the files in chunks on a reader thread. The receiver writes the chunks as part of its background file operations.
 
 use std::collections::BTreeSet;
@@ -22,9 +22,33 @@ pub(crate) struct Shipments<D: Disk> {
     /// The logs of followers that have received segment files from their leader, but have not added those files to the
     /// log yet.
     pub(crate) staged: BTreeSet<GroupId>,
-    /// The smallest [`replication_bytes`] of sealed segments that a leader on this shard sends to an empty follower as
-    /// whole files, instead of entry by entry.
-    bytes_min: u64,
+    thresholds: ShippingThresholds,
+}
+
+/// Decides whether a leader sends its sealed segments as files, or entry by entry.
+#[derive(Clone, Copy, Debug)]
+pub struct ShippingThresholds {
+    /// Files are sent only if Raft would send at least this many bytes.
+    pub bytes_min: u64,
+    /// If the follower holds a part of the log, the files may be this many times as large as what Raft would send.
+    pub ratio_max: u64,
+}
+
+impl ShippingThresholds {
+    /// Returns whether to send `segments` to a follower that lacks the entries from the index `from`.
+    fn favour_files(self, range: EntryRange, segments: &[SealedSegment], from: Index) -> bool {
+        let file_bytes: u64 = segments.iter().map(|segment| segment.bytes).sum();
+
+        // Raft sends a header for each entry that compaction removed, so a small file can cost gigabytes.
+        let missing_entries = range.last.index.next().since(from);
+        let header_bytes = missing_entries.saturating_mul(HEADER_BYTES as u64);
+
+        if from <= range.previous.index.next() {
+            return file_bytes.max(header_bytes) >= self.bytes_min;
+        }
+
+        header_bytes >= self.bytes_min && header_bytes.saturating_mul(self.ratio_max) >= file_bytes
+    }
 }
 
 /// A follower's job that stores a chunk of a segment file from its leader, or discards the files received so far. It
@@ -49,7 +73,10 @@ impl<D: Disk> Shipments<D> {
         Self {
             jobs: Vec::new(),
             staged: BTreeSet::new(),
-            bytes_min: limits::SHIPPED_BYTES_MIN,
+            thresholds: ShippingThresholds {
+                bytes_min: limits::SHIPPED_BYTES_MIN,
+                ratio_max: 1,
+            },
         }
     }
 
@@ -82,11 +109,10 @@ impl<D: Disk> StagingJob<D> {
 }
 
 impl<D: Disk> Executor<D> {
-    /// Sets the smallest total size of sealed segments that is copied to a replica as files, for simulations with tiny
-    /// segments.
+    /// Replaces the thresholds, for simulations with tiny segments.
     #[must_use]
-    pub fn with_shipping_from(mut self, bytes: u64) -> Self {
-        self.shipments.bytes_min = bytes;
+    pub fn with_shipping(mut self, thresholds: ShippingThresholds) -> Self {
+        self.shipments.thresholds = thresholds;
         self
     }
 
@@ -97,19 +123,19 @@ impl<D: Disk> Executor<D> {
         outside: &mut impl Environment<D>,
         answers: &mut Vec<Event<Payload>>,
     ) {
-        let bytes_min = self.shipments.bytes_min;
+        let thresholds = self.shipments.thresholds;
         let Some(open) = self.logs.touch(group) else {
             return;
         };
 
         match order {
-            ShipOrder::List { committed } => {
+            ShipOrder::List { committed, from } => {
                 let found = open
                     .log
                     .sealed_segments(committed)
                     .filter(|(range, segments)| {
                         segments.len() <= limits::SHIPPED_SEGMENTS_MAX
-                            && replication_bytes(*range, segments) >= bytes_min
+                            && thresholds.favour_files(*range, segments, from)
                     });
                 answers.push(Event::Sealed { group, peer, found });
             }
@@ -192,13 +218,4 @@ impl<D: Disk> Executor<D> {
             outside,
         );
     }
-}
-
-/// Returns the least number of bytes that Raft would send for `segments`. It sends a header for each entry that
-/// compaction removed, so a small file can cost gigabytes.
-fn replication_bytes(range: EntryRange, segments: &[SealedSegment]) -> u64 {
-    let file_bytes: u64 = segments.iter().map(|segment| segment.bytes).sum();
-    let entries = range.last.index.since(range.previous.index);
-
-    file_bytes.max(entries.saturating_mul(HEADER_BYTES as u64))
 }

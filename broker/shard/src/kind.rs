@@ -35,6 +35,14 @@ impl GroupKind {
         }
     }
 
+    /// Returns the entry through which the last committed order compacts the log.
+    pub fn compacted_through(&self) -> Index {
+        match self {
+            Self::Partition(partition) => partition.compaction.rule().through,
+            Self::Controller(_) => Index::ZERO,
+        }
+    }
+
     pub fn controller(&self) -> Option<&Controller> {
         match self {
             Self::Controller(controller) => Some(controller),

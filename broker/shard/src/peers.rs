@@ -54,6 +54,16 @@ impl Peers {
             .is_some_and(|condition| condition.stopped_machines.contains(&group))
     }
 
+    /// Returns whether the broker could serve `group` as its leader, and is not about to stop.
+    pub fn can_lead(&self, node: NodeId, group: GroupId) -> bool {
+        let is_stopping = self.conditions.get(&node).is_some_and(|it| it.stopping);
+
+        self.reaches(node, group)
+            && self.has_disk_space(node)
+            && !is_stopping
+            && !self.is_machine_stopped(node, group)
+    }
+
     /// Returns true unless the broker has reported a full disk.
     pub fn has_disk_space(&self, node: NodeId) -> bool {
         self.conditions

@@ -196,7 +196,12 @@ impl Replica {
                 follower.matched >= status.commit || self.kind.is_in_sync(follower.node)
             })
             .filter(|follower| !is_stopped(follower.node))
-            .max_by_key(|follower| follower.matched)
+            .max_by_key(|follower| {
+                (
+                    peers.can_lead(follower.node, self.group.id),
+                    follower.matched,
+                )
+            })
             .map(|follower| follower.node)
     }
 
@@ -317,10 +322,13 @@ impl Replica {
 
     /// Returns how many bytes of entries may be sent to a follower now, or `None` if it must wait.
     fn grant<P>(&mut self, to: NodeId, from: Index, turn: &mut Turn<'_, P>) -> Option<u64> {
+        let compacted = self.kind.compacted_through();
         let may_send = |partition: &mut Partition| {
             partition.may_send(to, from, &mut Context::new(&mut self.group, turn))
         };
-        if !self.kind.partition_mut().is_none_or(may_send) || self.group.ships(to, from, turn) {
+        if !self.kind.partition_mut().is_none_or(may_send)
+            || self.group.ships(to, from, compacted, turn)
+        {
             None
         } else if self.is_paced(to) {
             turn.pacer.grant(turn.now.monotonic)
@@ -343,7 +351,8 @@ impl Replica {
             .shipment_targets()
             .filter(|node| self.is_paced(*node))
             .collect();
-        for (to, bytes) in self.group.ship(&paced, turn) {
+        let compacted = self.kind.compacted_through();
+        for (to, bytes) in self.group.ship(&paced, compacted, turn) {
             if let Some(partition) = self.kind.partition_mut() {
                 partition.catch_up.sent(to, bytes, turn.now.monotonic);
             }

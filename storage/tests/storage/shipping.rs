@@ -1,9 +1,9 @@
 //! Tests that segment files copied to another replica either reproduce the source log or are not installed.
 
-use crate::common::{GROUP, contents, dir, fill, fresh, open, sync};
+use crate::common::{GROUP, contents, dir, fill, fresh, open, segment_files, sync};
 use raftline_proto::ids::{EntryRange, Index, Position, SealedSegment};
 use raftline_storage::ship::{Staging, manifest};
-use raftline_storage::{Log, SimDisk};
+use raftline_storage::{Disk, Log, SimDisk};
 
 const SEGMENT_BYTES: u64 = 10_000;
 
@@ -93,6 +93,53 @@ fn installed_segments_survive_a_power_cut() {
     assert_eq!(sync(&mut copy).index, Index(36));
 }
 
+/// A power cut before the last rename leaves any subset of the other renames.
+#[test]
+fn an_interrupted_install_keeps_an_overlapping_log_whole() {
+    let (log, range, segments) = source();
+    let (disk, mut old) = fresh(SEGMENT_BYTES);
+    fill(&mut old, 1, 15, 900);
+    fill(&mut old, 2, 15, 900);
+    sync(&mut old);
+    let old_floor = old.durable_position();
+    let old_entries = contents(&old);
+    drop(old);
+
+    for segment in &segments {
+        ship(&log, *segment, &disk);
+    }
+    let floor = staging(&disk)
+        .install(range, &manifest(&segments), old_floor)
+        .unwrap();
+
+    let installed = open(&disk.durable(), SEGMENT_BYTES, floor).unwrap();
+    assert_eq!(contents(&installed), contents(&log)[..35]);
+
+    let files = segment_files(&disk);
+    let (first, later) = files[files.len() - segments.len()..].split_first().unwrap();
+
+    for subset in 0..1 << later.len() {
+        let crashed = disk.durable();
+        crashed.remove(first).unwrap();
+        for (nth, file) in later.iter().enumerate() {
+            if subset >> nth & 1 == 0 {
+                crashed.remove(file).unwrap();
+            }
+        }
+
+        let mut kept = open(&crashed, SEGMENT_BYTES, old_floor).unwrap();
+        assert!(contents(&kept) == old_entries, "subset {subset:b}");
+
+        let appended = fill(&mut kept, 2, 20, 900);
+        sync(&mut kept);
+        let reopened = open(&crashed.durable(), SEGMENT_BYTES, kept.durable_position()).unwrap();
+        assert!(
+            contents(&reopened) == [&old_entries[..], &appended[..]].concat(),
+            "subset {subset:b}"
+        );
+    }
+}
+
 #[test]
 fn shipment_resumes_after_a_kill() {
     let (log, _, segments) = source();
@@ -122,7 +169,7 @@ fn shipment_resumes_after_a_kill() {
         [10, 1]
     );
 
-    for name in raftline_storage::Disk::list(&disk, &dir()).unwrap() {
+    for name in disk.list(&dir()).unwrap() {
         disk.damage(&dir().join(name), 500, b"rot").unwrap();
     }
 

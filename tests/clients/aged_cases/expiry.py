@@ -36,6 +36,27 @@ def deleted_value_on_quiet_topic() -> None:
         eventually(lambda: site.values("people"), ["public"])
 
 
+def deleted_value_in_quiet_table() -> None:
+    def is_stored(value: bytes) -> bool:
+        with contextlib.suppress(FileNotFoundError):
+            return any(value in segment.read_bytes() for segment in site.data_dir(1).glob("groups/*/*.segment"))
+
+        # A compaction has just replaced a file.
+        return True
+
+    with CleaningSite() as site:
+        site.ok("table create people")
+        site.ok("table put people alice private-address")
+        eventually(lambda: is_stored(b"private-address"))
+
+        site.ok("topic alter people -c segment.ms=1000 -c min.compaction.lag.ms=0")
+        site.ok("table delete people alice")
+        site.ok("table put people bob public-address")
+
+        eventually(lambda: is_stored(b"private-address"), False)
+        same(site.ok("table get people bob").strip(), "public-address")
+
+
 def compaction_despite_frequent_restarts() -> None:
     lag_ms = LAG_SECONDS * 1000
 

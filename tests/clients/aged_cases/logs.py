@@ -13,6 +13,8 @@ SEGMENT_HEADER = struct.Struct("<IHBxIQQQQQQ")
 COMPACTED_HEADER = struct.Struct("<4x7Q")
 ENTRY_HEADER = struct.Struct("<HBBQQQIIQ")
 STATE_RECORD = struct.Struct("<HBBQQQQQQII")
+# A version, a tag, and the fields of `Command::Compact`.
+COMPACT_COMMAND = struct.Struct("<HB4Q")
 CRC_BYTES = 4
 HEADER_BYTES = 64
 
@@ -22,6 +24,7 @@ STATE_MAGIC = 0x4352
 PLAIN_VERSION = 1
 COMPACTED_VERSION = 2
 DATA = 2
+COMMAND = 5
 GAP = 6
 GROUP_STATE = 1
 
@@ -126,13 +129,16 @@ def add_past(data_dirs: list[pathlib.Path], group: int, batch_count: int) -> Non
     payload = struct.pack(">q", offset) + batch.payload[8:12] + struct.pack(">i", term) + batch.payload[16:]
     entries.append(Entry(DATA, term, index, offset, batch.record_count, payload))
 
+    offset += batch.record_count
+    entries.append(Entry(COMMAND, term, index + 1, offset, 0, COMPACT_COMMAND.pack(1, 1, index, offset, 0, 0)))
+
     for data_dir in data_dirs:
         write_compacted(data_dir, group, entries, removed_bytes=batch_count * len(batch.encode(group)))
         mark_committed(data_dir, group, entries[-1])
 
 
 def write_compacted(data_dir: pathlib.Path, group: int, entries: list[Entry], removed_bytes: int) -> None:
-    """Replaces the log with one compacted segment."""
+    """Replaces the log with one compacted segment. The last entry is the order to compact all earlier ones."""
     replaced = segments(data_dir, group)
     body = b"".join(entry.encode(group) for entry in entries)
     last = entries[-1]
@@ -143,7 +149,7 @@ def write_compacted(data_dir: pathlib.Path, group: int, entries: list[Entry], re
     last_sequence = int(replaced[-1].stem, 16)
 
     header = SEGMENT_HEADER.pack(SEGMENT_MAGIC, COMPACTED_VERSION, 1, 0, group, sequence, 1, 0, 0, 0)
-    compacted = COMPACTED_HEADER.pack(last_sequence, last.index + 1, last.base_offset + last.record_count, end_position, end, last.index, 0)
+    compacted = COMPACTED_HEADER.pack(last_sequence, last.index + 1, last.base_offset + last.record_count, end_position, end, last.index - 1, 0)
 
     for segment in replaced:
         segment.unlink()

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from backup_cases.sites import RestoredSite, objects, selecting
 from link_cases.sites import TIMEOUT, same
 
+from . import logs
 from .sites import TABLES, AgedSite, check_contents
 from .writers import writing
 
@@ -67,6 +68,24 @@ def moves() -> None:
         site.kill(joined)
         site.start(joined)
         site.wait_until_loaded()
+        site.stop(1)
+        check_contents(site, PAST_BATCHES, TABLE_KEYS)
+
+
+def returning_replica() -> None:
+    with AgedSite(is_released=True) as site:
+        site.fill(TABLE_KEYS)
+        site.stop_and_age(PAST_BATCHES, absent_broker=3)
+
+        site.released_brokers.clear()
+        site.start_all()
+        site.wait_until_loaded()
+
+        size = sum(logs.log_bytes(site.data_dir(1), group) for group in site.aged_groups.values())
+        ratio = site.appended_bytes(3) / size
+        assert ratio < RECEIVED_RATIO_MAX, f"the broker received {ratio:.1f} times the size of the logs"
+
+        site.ok(f"partition move settings/0 --replicas 3,1,2 --timeout {TIMEOUT}")
         site.stop(1)
         check_contents(site, PAST_BATCHES, TABLE_KEYS)
 

@@ -54,10 +54,13 @@ class AgedSite(BalancedSite):
             done = self.cli(f"{line} --timeout {TIMEOUT}", LOADING_SECONDS_MAX)
             assert done.returncode == 0, done.stdout
 
-    def stop_and_age(self, past_batches: int) -> None:
-        """Stops the brokers, and adds a past to the logs of the group `billing` and the topic `settings`."""
+    def stop_and_age(self, past_batches: int, absent_broker: int | None = None) -> None:
+        """Stops the brokers, and adds a past to the logs of the group `billing` and the topic `settings`.
+
+        The absent broker misses that past.
+        """
         partitions = [partition for topic in COMPACTED_TOPICS for partition in self.partitions(topic)]
-        data_dirs = [self.data_dir(broker) for broker in self.processes]
+        data_dirs = [self.data_dir(broker) for broker in self.processes if broker != absent_broker]
         for broker in list(self.processes):
             self.stop(broker)
 

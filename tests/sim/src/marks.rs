@@ -183,6 +183,8 @@ pub enum Mark {
     MetadataShipped,
     /// A replica replaced its partition's log with whole segment files that it copied from the leader.
     SegmentsShipped,
+    /// The segment files from the leader overlapped the log that they replaced.
+    ShippedOverLog,
     /// An entry was committed in a Raft group that has a witness, a voter that stores no records.
     Witnessed,
     /// A corrupt log of the metadata group was repaired or discarded.
@@ -336,7 +338,7 @@ impl Mark {
 }
 
 /// Every situation that the simulator must cover, in declaration order. [`Marks`] indexes its counters in this order.
-pub const ALL: [Mark; 152] = [
+pub const ALL: [Mark; 153] = [
     Mark::FollowerTruncates,
     Mark::OldTermPendingAtElection,
     Mark::TornTailCut,
@@ -423,6 +425,7 @@ pub const ALL: [Mark; 152] = [
     Mark::Readmitted,
     Mark::MetadataShipped,
     Mark::SegmentsShipped,
+    Mark::ShippedOverLog,
     Mark::Witnessed,
     Mark::MetadataHealed,
     Mark::RangeRepaired,

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use raftline_executor::payload::Payload;
 use raftline_executor::shard_dirs;
-use raftline_executor::{Executor, SyncRound};
+use raftline_executor::{Executor, ShippingThresholds, SyncRound};
 use raftline_identity::{CopyPolicy, StartStamp};
 use raftline_proto::ids::{BootId, GroupId, Incarnation, NodeId};
 use raftline_proto::time::{Monotonic, Now, Timestamp};
@@ -291,10 +291,13 @@ impl Node {
                     Duration::from_millis(LAP_MILLIS << (seed % 5)),
                 )
                 .with_tails(tails.clone())
-                .with_shipping_from(if plan.seed.is_multiple_of(3) {
-                    u64::MAX
-                } else {
-                    1
+                .with_shipping(ShippingThresholds {
+                    bytes_min: if plan.seed.is_multiple_of(3) {
+                        u64::MAX
+                    } else {
+                        1
+                    },
+                    ratio_max: if plan.seed % 3 == 1 { u64::MAX } else { 10 },
                 });
 
             promised.push(executor.state_generation());

@@ -75,48 +75,47 @@ fn with_one_gap(commit: u64) -> Machine {
     machine
 }
 
+/// The stored commit index can lag, or be lost with the state file.
 #[test]
-fn a_start_replays_only_the_ends_of_a_committed_gap() {
-    for (commit, expected) in [
-        (REMOVED, vec![1, REMOVED]),
-        (REMOVED - 2, vec![1, REMOVED - 2, REMOVED - 1, REMOVED]),
-    ] {
+fn a_start_replays_only_the_ends_of_a_gap() {
+    for commit in [REMOVED, REMOVED - 2, 0] {
         let (entries, recovered) = with_one_gap(commit).after_kill().open(GROUP);
         let indexes: Vec<u64> = entries
             .iter()
             .map(|entry| entry.header.id.index.0)
             .collect();
 
-        assert!(indexes == expected, "{} entries", indexes.len());
+        assert!(indexes == [1, REMOVED], "{} entries", indexes.len());
         assert_eq!(recovered.last, id(1, REMOVED));
+        assert_eq!(recovered.commit_hint, Index(REMOVED));
     }
 }
 
 #[test]
-fn a_small_file_with_a_long_gap_is_shipped() {
+fn a_small_file_is_shipped_to_a_follower_that_lacks_a_long_gap() {
     let mut machine = with_one_gap(REMOVED).after_kill();
     machine.open(GROUP);
 
-    machine.effects.push(Effect::Ship {
-        group: GROUP,
-        peer: PEER,
-        order: ShipOrder::List {
-            committed: Index(REMOVED),
-        },
-    });
-    let answers = machine.turn();
-    let [
-        Event::Sealed {
-            found: Some((range, segments)),
-            ..
-        },
-    ] = &answers[..]
-    else {
-        panic!("{answers:?}");
-    };
+    for (from, is_shipped) in [(1, true), (REMOVED / 2, true), (REMOVED - 10, false)] {
+        machine.effects.push(Effect::Ship {
+            group: GROUP,
+            peer: PEER,
+            order: ShipOrder::List {
+                committed: Index(REMOVED),
+                from: Index(from),
+            },
+        });
+        let answers = machine.turn();
+        let [Event::Sealed { found, .. }] = &answers[..] else {
+            panic!("{answers:?}");
+        };
 
-    assert_eq!(range.last, id(1, REMOVED));
-    assert!(segments.iter().all(|segment| segment.bytes < 1000));
+        assert_eq!(found.is_some(), is_shipped, "from {from}");
+        if let Some((range, segments)) = found {
+            assert_eq!(range.last, id(1, REMOVED));
+            assert!(segments.iter().all(|segment| segment.bytes < 1000));
+        }
+    }
 }
 
 #[test]

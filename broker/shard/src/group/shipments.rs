@@ -1,5 +1,5 @@
-//! Copies ("ships") sealed segments as whole files to a follower that holds none of the leader's log (Raft §7;
-//! docs/decisions/0028).
+//! Copies ("ships") sealed segments as whole files to a follower that holds none of the leader's log, or that lacks
+//! many compacted entries (Raft §7; docs/decisions/0028).
 //!
 //! 1. The leader pauses normal replication to the follower, and sends chunks of several segments at once. Each response
 //!    says where to continue.
@@ -7,7 +7,7 @@
 //! 3. Normal replication sends the remaining entries, or all entries if the copying fails.
 //!
 //! Raft is unaware of the copying. That is safe because only committed entries are copied, and they replace a log that
-//! ends before them. The leader counts them only once the follower acknowledges them.
+//! lacks the last of them. The leader counts them only once the follower acknowledges them.
 
 use super::{Group, Replayed, Stage, Turn};
 use crate::limits::{RECOVERY_LEVEL, SHIPPED_AT_ONCE, SHIPPING_FAILURES_MAX};
@@ -18,13 +18,15 @@ use core::time::Duration;
 use raftline_proto::ids::{EntryRange, GroupId, Index, NodeId, SealedSegment, Term};
 use raftline_proto::time::Monotonic;
 
-/// The progress of copying sealed segment files to one follower. It is dropped when the follower has acknowledged an
-/// entry, when the follower goes down, or when the term changes.
+/// The progress of copying sealed segment files to one follower. It is dropped when the follower no longer needs the
+/// files, when the follower goes down, or when the term changes.
 #[derive(Debug)]
 pub(super) struct Shipment {
     to: NodeId,
     term: Term,
     previous: Index,
+    /// The first entry that the follower lacks.
+    from: Index,
     phase: ShipmentPhase,
     /// The segment files that the leader is copying to the follower, in log order, as they were last listed on disk.
     segments: Vec<SegmentProgress>,
@@ -61,6 +63,11 @@ impl Shipment {
         self.resend_at.into_iter().chain(self.paced_until).min()
     }
 
+    /// Returns whether all listed files end before the entry `index`.
+    fn ends_before(&self, index: Index) -> bool {
+        matches!(self.phase, ShipmentPhase::Sending(range) if range.last.index < index)
+    }
+
     /// Sends the follower the next chunks of segment files, or other messages of the copying that are due. Returns the
     /// number of chunk bytes sent.
     fn advance<P>(
@@ -83,7 +90,10 @@ impl Shipment {
         let mut give = |order| turn.effects.push(Effect::Ship { group, peer, order });
         if matches!(self.phase, ShipmentPhase::Unlisted) {
             self.phase = ShipmentPhase::Listing;
-            give(ShipOrder::List { committed });
+            give(ShipOrder::List {
+                committed,
+                from: self.from,
+            });
         }
 
         let (ShipmentPhase::Sending(range), all) = (&self.phase, &mut self.segments) else {
@@ -145,15 +155,21 @@ impl Shipment {
 /// The leader's side of copying segment files to a follower.
 impl Group {
     /// Returns whether the follower is sent whole segment files, instead of single entries starting at index `from`.
-    /// Starts copying the files if the follower qualifies.
-    pub fn ships<P>(&mut self, to: NodeId, from: Index, turn: &Turn<'_, P>) -> bool {
+    /// Starts copying the files if the follower may qualify. The log is compacted through `compacted`.
+    pub fn ships<P>(
+        &mut self,
+        to: NodeId,
+        from: Index,
+        compacted: Index,
+        turn: &Turn<'_, P>,
+    ) -> bool {
         let Stage::Open(raft) = &self.stage else {
             return false;
         };
 
         let term = raft.term();
         let previous = raft.start().previous.index;
-        if from != previous.next()
+        if !may_need_files(from, previous, compacted)
             || raft.commit() <= from
             || self.is_witness(to)
             || !turn.peers.supports_level(to, RECOVERY_LEVEL)
@@ -162,13 +178,16 @@ impl Group {
         }
 
         if let Some(shipment) = self.shipment(to) {
-            return !matches!(shipment.phase, ShipmentPhase::GivenUp);
+            shipment.from = from;
+            return !matches!(shipment.phase, ShipmentPhase::GivenUp)
+                && !shipment.ends_before(from);
         }
 
         self.shipments.push(Shipment {
             to,
             term,
             previous,
+            from,
             phase: ShipmentPhase::Unlisted,
             failures: 0,
             timeouts: 0,
@@ -187,7 +206,12 @@ impl Group {
 
     /// Sends, on the leader, the next chunks of all segment files that it is copying to followers. Followers in `paced`
     /// are subject to the rate limit for lagging replicas. Returns the bytes sent to each follower.
-    pub fn ship<P>(&mut self, paced: &[NodeId], turn: &mut Turn<'_, P>) -> Vec<(NodeId, u64)> {
+    pub fn ship<P>(
+        &mut self,
+        paced: &[NodeId],
+        compacted: Index,
+        turn: &mut Turn<'_, P>,
+    ) -> Vec<(NodeId, u64)> {
         let Stage::Open(raft) = &self.stage else {
             return Vec::new();
         };
@@ -201,10 +225,16 @@ impl Group {
                 shipment.phase = ShipmentPhase::Unlisted;
             }
 
+            let follower = raft
+                .peers()
+                .find(|peer| peer.node == shipment.to && peer.alive);
+            let Some(from) = follower.map(|follower| follower.received.next()) else {
+                return false;
+            };
+
             shipment.term == raft.term()
-                && raft
-                    .peers()
-                    .any(|peer| peer.node == shipment.to && peer.alive && peer.received <= previous)
+                && may_need_files(from, previous, compacted)
+                && !shipment.ends_before(from)
         });
 
         self.shipments.shrink_to_fit();
@@ -294,8 +324,8 @@ impl Group {
 
 /// The follower's side of copying segment files from the leader.
 impl Group {
-    /// Stores a chunk of a segment file from the leader. Rejects the chunk if this replica's log is not empty or disk
-    /// space is low.
+    /// Stores a chunk of a segment file from the leader. Rejects the chunk if disk space is low, or if it comes from a
+    /// former leader.
     pub fn on_chunk<P>(
         &self,
         from: NodeId,
@@ -307,8 +337,8 @@ impl Group {
             return;
         };
 
-        let is_wanted =
-            raft.last().index <= chunk.previous && turn.admission.disk == DiskSpace::Enough;
+        let is_wanted = raft.leader().is_none_or(|leader| leader == from)
+            && turn.admission.disk == DiskSpace::Enough;
         turn.effects.push(match bytes.filter(|_| is_wanted) {
             Some(bytes) => Effect::Ship {
                 group,
@@ -329,8 +359,12 @@ impl Group {
         let Stage::Open(raft) = &self.stage else {
             return false;
         };
-        (raft.leader(), raft.term()) == (Some(from), term)
-            && raft.last().index <= range.previous.index
+
+        // The files end with a committed entry. A log without that entry holds no committed entry that they lack.
+        let last = raft.last();
+        let lacks_last = last.index < range.last.index || last.term < range.last.term;
+
+        (raft.leader(), raft.term()) == (Some(from), term) && lacks_last
     }
 
     /// Replaces the log with the segment files copied from the leader. The replica takes no part in Raft until it has
@@ -343,6 +377,12 @@ impl Group {
             order: RepairOrder::Install { range, manifest },
         });
     }
+}
+
+/// Returns whether files may be cheaper than entries for a follower that lacks the entries from the index `from`. The
+/// leader's log starts after `previous`.
+fn may_need_files(from: Index, previous: Index, compacted: Index) -> bool {
+    from <= previous.next() || from <= compacted
 }
 
 const CHUNK_BYTES_MIN: u64 = 1 << 10;

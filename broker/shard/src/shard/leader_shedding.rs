@@ -79,17 +79,7 @@ fn successor<P>(
     image: &MetadataImage,
     turn: &Turn<'_, P>,
 ) -> Option<NodeId> {
-    let suits = |node: NodeId| {
-        turn.peers.reaches(node, group.id)
-            && turn.peers.has_disk_space(node)
-            && !turn
-                .peers
-                .conditions()
-                .get(&node)
-                .is_some_and(|it| it.stopping)
-            && !group.is_witness(node)
-            && !turn.peers.is_machine_stopped(node, group.id)
-    };
+    let suits = |node: NodeId| turn.peers.can_lead(node, group.id) && !group.is_witness(node);
 
     let status = group.status()?;
     // A slow or low-priority broker is a better leader than a stopped machine.

@@ -24,7 +24,7 @@ pub enum SideMessage {
     /// Announces that the sender's replica is back online after a repair. An idle leader sends no messages, and would
     /// not notice otherwise.
     Reopened,
-    /// A chunk of a segment file that the leader is copying to an empty follower. The payload holds the bytes.
+    /// A chunk of a segment file that the leader is copying to a follower. The payload holds the bytes.
     Chunk(SegmentChunk),
     /// Answers `Chunk` with the number of bytes of that segment file that the follower has stored. Zero means that the
     /// follower refuses the copied files.
@@ -48,8 +48,8 @@ pub struct SegmentChunk {
 #[derive(Clone, Debug)]
 pub enum ShipOrder<P> {
     /// On the leader, list the sealed segments that can be copied to the follower: those that hold only entries through
-    /// this committed index. Answer with `Event::Sealed`.
-    List { committed: Index },
+    /// `committed`. The follower lacks the entries from `from`. Answer with `Event::Sealed`.
+    List { committed: Index, from: Index },
     /// On the leader, send part of a segment file as a [`SideMessage::Chunk`]. If the segment is no longer readable,
     /// answer `Event::Sealed` without segments.
     Send { chunk: SegmentChunk, bytes_max: u64 },

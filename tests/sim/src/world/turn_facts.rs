@@ -162,9 +162,12 @@ impl World {
                 }
                 Effect::Repair {
                     group,
-                    order: RepairOrder::Install { .. },
+                    order: RepairOrder::Install { range, .. },
                 } => {
-                    self.views.remove(&(life.node, *group));
+                    let view = self.views.remove(&(life.node, *group));
+                    if view.is_some_and(|view| view.last().index > range.previous.index) {
+                        self.mark(Mark::ShippedOverLog);
+                    }
                 }
                 Effect::Repair {
                     group,
