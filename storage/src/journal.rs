@@ -8,7 +8,7 @@
 //! A record names a file and an offset, and the bytes there never change. The order of records is therefore irrelevant,
 //! and replaying one twice is harmless as long as the file is the same. See [`SharedJournal::release`].
 //!
-//! Reading order: this file, `appends`, `jobs`, `lap_writer`, `layout`, `replay`, `overlay`.
+//! Reading order: this file, `appends`, `jobs`, `lap_writer`, `layout`, `replay`, `overlay`, `residue`.
 
 mod appends;
 mod jobs;
@@ -16,6 +16,7 @@ mod lap_writer;
 mod layout;
 mod overlay;
 mod replay;
+mod residue;
 
 pub(crate) use appends::{Appends, PendingAppends};
 pub use jobs::{JournalJob, JournalJobDone, JournalWrite};
@@ -34,6 +35,7 @@ use parking_lot::Mutex;
 use raftline_proto::group_map::GroupMap;
 use raftline_proto::ids::{GroupId, Incarnation};
 use raftline_proto::time::Monotonic;
+use residue::Residue;
 use smallvec::SmallVec;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -52,6 +54,9 @@ const ROUND_LOGS_MIN: usize = 2;
 
 /// The size of one log's records at which a lap ends. Replay holds all records of a log in memory together.
 const LOG_LAP_BYTES_MAX: u64 = 64 << 20;
+
+/// The period of erasing void records, as a multiple of [`LapLimits::age`].
+const ERASURE_PERIOD_LAPS: u32 = 30;
 
 /// The limits on each of the journal file's two halves, which are filled alternately. When a limit is reached, the
 /// journal switches to the other half, and the segments that the full half covers are fsynced so that it can be
@@ -81,6 +86,12 @@ impl LapLimits {
             0 => self.bytes.min(self.large_bytes),
             steps => (2 * self.bytes * steps.next_power_of_two()).min(self.large_bytes),
         }
+    }
+
+    /// Returns how often void records are erased.
+    #[must_use]
+    pub fn erasure_period(&self) -> Duration {
+        self.age * ERASURE_PERIOD_LAPS
     }
 
     /// Returns how a journal with halves of `bytes` is allocated. Zero-filling an enlarged one would take seconds.
@@ -153,6 +164,7 @@ struct JournalHalf<D: Disk> {
     writer: Arc<Mutex<LapWriter>>,
     /// Whether the half filled up so quickly that the other one may be full before a slow checkpoint has finished.
     is_urgent: bool,
+    residue: Residue,
 }
 
 /// One log's segment files with records in a half, and the size of those records.
@@ -174,10 +186,13 @@ enum HalfStage {
     /// Writing the header that frees this half for reuse has failed. It is retried at the given
     /// time.
     Refused(Monotonic),
+    /// This half is empty, but waits for its void records to be erased.
+    Stale,
+    InErasure,
 }
 
 impl<D: Disk> JournalHalf<D> {
-    fn new(header: HalfHeader, limits: &LapLimits) -> Self {
+    fn new(header: HalfHeader, limits: &LapLimits, residue: Residue) -> Self {
         let writer = LapWriter::new(header, limits.mode_for(header.bytes));
 
         Self {
@@ -189,6 +204,7 @@ impl<D: Disk> JournalHalf<D> {
             log_bytes_max: 0,
             writer: Arc::new(Mutex::new(writer)),
             is_urgent: false,
+            residue,
         }
     }
 
@@ -291,15 +307,15 @@ impl<D: Disk> SharedJournal<D> {
         };
 
         if let Some((file, headers)) = renewed {
-            journal.begin(file, headers);
+            journal.begin(file, headers, Residue::unknown(headers[0].bytes));
         }
         Ok((journal, replayed))
     }
 
-    fn begin(&mut self, file: Arc<D::File>, headers: [HalfHeader; 2]) {
+    fn begin(&mut self, file: Arc<D::File>, headers: [HalfHeader; 2], residue: Residue) {
         self.file = JournalFile::Open(file);
         self.halves = headers
-            .map(|header| JournalHalf::new(header, &self.limits))
+            .map(|header| JournalHalf::new(header, &self.limits, residue))
             .into();
     }
 
@@ -450,11 +466,23 @@ impl<D: Disk> SharedJournal<D> {
     /// Returns when [`SharedJournal::tick`] must be called next.
     #[must_use]
     pub fn deadline(&self) -> Option<Monotonic> {
+        let may_erase = self.may_erase();
         let deadline_of = |half: &JournalHalf<D>| match half.stage {
             HalfStage::Open(until) | HalfStage::Refused(until) => Some(until),
-            HalfStage::Empty | HalfStage::Ended | HalfStage::InCheckpoint => None,
+            HalfStage::Empty => half.residue.deadline().filter(|_| may_erase),
+            HalfStage::Ended
+            | HalfStage::InCheckpoint
+            | HalfStage::Stale
+            | HalfStage::InErasure => None,
         };
         self.halves.iter().filter_map(deadline_of).min()
+    }
+
+    /// Returns whether an empty half may be erased now. The other half must remain free for records.
+    fn may_erase(&self) -> bool {
+        self.halves
+            .iter()
+            .all(|half| half.stage == HalfStage::Empty || half.is_open())
     }
 
     /// Runs the write-ahead journal's timers. If its oldest records have reached their age limit, schedules the fsync
@@ -469,10 +497,31 @@ impl<D: Disk> SharedJournal<D> {
         if matches!(self.file, JournalFile::Refused(until) if until <= now) {
             self.file = JournalFile::Absent;
         }
+
+        self.tick_erasures(now);
     }
 
-    /// Returns the journal's next job for another thread. The job either creates the journal file, or fsyncs the
-    /// segments that a full half covers (a checkpoint). Call this only while no batch of fsyncs is running.
+    fn tick_erasures(&mut self, now: Monotonic) {
+        let period = self.limits.erasure_period();
+
+        for nth in 0..self.halves.len() {
+            let may_erase = self.may_erase();
+            let half = &mut self.halves[nth];
+            let is_due = half.residue.deadline().is_some_and(|at| at <= now);
+
+            if is_due && may_erase && half.stage == HalfStage::Empty {
+                if half.residue.stale_range().is_empty() {
+                    half.residue.end_period(true);
+                } else {
+                    half.stage = HalfStage::Stale;
+                }
+            }
+            half.residue.schedule(now, period);
+        }
+    }
+
+    /// Returns the journal's next job for another thread. The job creates the journal file, fsyncs the segments that a
+    /// full half covers (a checkpoint), or erases void records. Call this only while no batch of fsyncs is running.
     pub fn next_job(&mut self) -> Option<JournalJob<D>> {
         let bytes = if matches!(self.file, JournalFile::Wanted) {
             self.file = JournalFile::Creating;
@@ -486,7 +535,7 @@ impl<D: Disk> SharedJournal<D> {
             self.growth = Growth::Creating(bytes);
             bytes
         } else {
-            return self.next_checkpoint();
+            return self.next_checkpoint().or_else(|| self.next_erasure());
         };
 
         let task = JournalTask::Create {
@@ -530,6 +579,29 @@ impl<D: Disk> SharedJournal<D> {
         })
     }
 
+    fn next_erasure(&mut self) -> Option<JournalJob<D>> {
+        let JournalFile::Open(file) = &self.file else {
+            return None;
+        };
+
+        let half = self
+            .halves
+            .iter_mut()
+            .find(|half| half.stage == HalfStage::Stale)?;
+        half.stage = HalfStage::InErasure;
+
+        let task = JournalTask::Erase {
+            file: Arc::clone(file),
+            header: half.header,
+            range: half.residue.stale_range(),
+        };
+
+        Some(JournalJob {
+            disk: self.disk.clone(),
+            task,
+        })
+    }
+
     /// Applies the result of a job that finished at about `now`.
     ///
     /// # Errors
@@ -539,7 +611,7 @@ impl<D: Disk> SharedJournal<D> {
         match done.0? {
             JobOutcome::Created(file, headers) => {
                 self.growth = Growth::NotNeeded;
-                self.begin(file, headers);
+                self.begin(file, headers, Residue::default());
             }
             JobOutcome::NotCreated => match self.growth {
                 Growth::Creating(bytes) => self.limit_growth(bytes / 2),
@@ -548,13 +620,20 @@ impl<D: Disk> SharedJournal<D> {
                 }
             },
             JobOutcome::Renewed(header) => {
-                self.halves[header.half] = JournalHalf::new(header, &self.limits)
+                let half = &mut self.halves[header.half];
+                half.residue.note_lap(half.end);
+                *half = JournalHalf::new(header, &self.limits, half.residue);
+            }
+            JobOutcome::Erased { half, is_complete } => {
+                self.halves[half].residue.end_period(is_complete);
+                self.halves[half].stage = HalfStage::Empty;
             }
             JobOutcome::NotRenewed { half } => {
                 self.halves[half].stage = HalfStage::Refused(retry_at)
             }
         }
 
+        self.tick_erasures(now);
         Ok(())
     }
 

@@ -1,4 +1,4 @@
-//! The journal's work for other threads: writing records, checkpointing, and creating the file.
+//! The journal's work for other threads: writing records, checkpointing, erasing, and creating the file.
 
 use super::appends::Appends;
 use super::lap_writer::LapWriter;
@@ -10,7 +10,8 @@ use crate::disk::{Disk, DiskFile};
 use crate::sync::sync_files;
 use crate::tail::UnsyncedFile;
 use parking_lot::Mutex;
-use std::io;
+use std::io::{self, IoSlice};
+use std::ops::Range;
 use std::panic::resume_unwind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -104,6 +105,12 @@ pub(super) enum JournalTask<D: Disk> {
         next: HalfHeader,
         is_urgent: bool,
     },
+    /// Overwrites a range of an empty half with zeros.
+    Erase {
+        file: Arc<D::File>,
+        header: HalfHeader,
+        range: Range<u64>,
+    },
 }
 
 /// The result of a [`JournalJob`].
@@ -114,11 +121,11 @@ pub(super) enum JobOutcome<D: Disk> {
     NotCreated,
     Renewed(HalfHeader),
     NotRenewed { half: usize },
+    Erased { half: usize, is_complete: bool },
 }
 
 impl<D: Disk> JournalJob<D> {
-    /// Creates the write-ahead journal's file, or frees one of its two halves by fsyncing the segments whose appends
-    /// that half holds.
+    /// Runs the job on the calling thread.
     #[must_use]
     pub fn run(self) -> JournalJobDone<D> {
         JournalJobDone(match self.task {
@@ -134,6 +141,11 @@ impl<D: Disk> JournalJob<D> {
                 let threads = if is_urgent { CHECKPOINT_THREADS_MAX } else { 1 };
                 sync_segments(&self.disk, &segments, threads).and_then(|()| renew(&*file, next))
             }
+            JournalTask::Erase {
+                file,
+                header,
+                range,
+            } => erase(&*file, header, range),
         })
     }
 }
@@ -180,6 +192,36 @@ fn renew<D: Disk>(file: &D::File, next: HalfHeader) -> io::Result<JobOutcome<D>>
     }
     file.sync_data()?;
     Ok(JobOutcome::Renewed(next))
+}
+
+/// Makes `range` of the half with this `header` read as zeros, also after a power cut.
+fn erase<D: Disk>(
+    file: &D::File,
+    header: HalfHeader,
+    range: Range<u64>,
+) -> io::Result<JobOutcome<D>> {
+    let zeros = vec![0; ERASURE_BYTES];
+    let mut found = vec![0; ERASURE_BYTES];
+    let mut is_complete = true;
+
+    for start in range.clone().step_by(ERASURE_BYTES) {
+        let at = header.records_at() + start;
+        let length = usize::try_from(range.end - start)
+            .map_or(ERASURE_BYTES, |left| left.min(ERASURE_BYTES));
+
+        // After a start, most of the range has never held a record.
+        if file.read_at(&mut found[..length], at).is_ok() && found[..length] == zeros[..length] {
+            continue;
+        }
+
+        is_complete &= file.write_at(&[IoSlice::new(&zeros[..length])], at).is_ok();
+        file.sync_data()?;
+    }
+
+    Ok(JobOutcome::Erased {
+        half: header.half,
+        is_complete,
+    })
 }
 
 /// Creates the journal under a temporary name and renames it once complete. If that is not possible, logs continue
@@ -258,6 +300,9 @@ const FREE_SPACE_DIVISOR: u64 = 16;
 /// The number of zeros written at a time when the journal is created, which bounds how long the logs' fsyncs are
 /// delayed.
 const FILL_BYTES: usize = 1 << 20;
+
+/// The number of bytes that are erased with one fsync, which bounds how long the logs' fsyncs are delayed.
+const ERASURE_BYTES: usize = 256 << 10;
 
 /// The number of threads for a checkpoint that must keep up with a journal that fills quickly. Their fsyncs share
 /// the disk's flushes. Other checkpoints use one thread, which delays commits less.

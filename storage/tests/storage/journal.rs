@@ -6,7 +6,7 @@ mod tails;
 use crate::common::{Random, contents, random};
 use expect_test::expect;
 use raftline_proto::ids::{GroupId, Incarnation, Index};
-use raftline_storage::journal::replay;
+use raftline_storage::journal::{path, replay};
 use raftline_storage::segment::file_name;
 use raftline_storage::sim::LiveCorruption;
 use raftline_storage::{Disk, DiskFile, LapLimits, Log, Overlay, SimDisk};
@@ -133,6 +133,57 @@ fn entries_of_a_dropped_ticket_are_still_made_durable() {
     rig.restart(rig.disk.durable());
 }
 
+/// Returns the number of bytes after the journal's headers that are not zero.
+fn residue_bytes(rig: &Rig) -> usize {
+    let content = rig.disk.durable().read(&path(shard())).unwrap();
+    let records = &content[usize::try_from(RECORDS_AT).unwrap()..];
+
+    records.iter().filter(|byte| **byte != 0).count()
+}
+
+#[test]
+fn an_idle_journal_is_erased_also_after_a_restart() {
+    for restarts in [false, true] {
+        let mut rig = Rig::new(SEGMENT_BYTES);
+        rig.append_to_all(1000);
+        assert_eq!(rig.sync(), LOGS);
+        assert!(residue_bytes(&rig) > 1000);
+
+        if restarts {
+            rig = rig.restart(rig.disk.durable());
+        }
+
+        let latest = rig.now + LIMITS.age + 2 * LIMITS.erasure_period();
+        rig.work().unwrap();
+        while let Some(deadline) = rig.journal.deadline() {
+            assert!(deadline <= latest);
+            rig.now = deadline;
+            rig.work().unwrap();
+        }
+
+        assert_eq!(residue_bytes(&rig), 0, "restarts: {restarts}");
+        rig.restart(rig.disk.durable());
+    }
+}
+
+#[test]
+fn short_laps_do_not_keep_the_records_of_a_long_one() {
+    let mut rig = Rig::new(SEGMENT_BYTES);
+    rig.append_to_all(1500);
+    assert_eq!(rig.sync(), LOGS);
+
+    let end = rig.now + 2 * (LIMITS.age + LIMITS.erasure_period());
+    while rig.now <= end {
+        rig.now = rig.now + LIMITS.age;
+        rig.work().unwrap();
+        rig.append_to_all(10);
+        assert_eq!(rig.sync(), LOGS);
+    }
+
+    assert!(residue_bytes(&rig) < 1500);
+    rig.restart(rig.disk.durable());
+}
+
 #[test]
 fn lap_ends_by_age_size_or_file_count_and_releases_its_files() {
     let mut rig = Rig::new(SEGMENT_BYTES);
@@ -146,7 +197,10 @@ fn lap_ends_by_age_size_or_file_count_and_releases_its_files() {
 
     rig.now = rig.now + LIMITS.age;
     rig.work().unwrap();
-    assert_eq!((rig.disk.descriptors(), rig.journal.deadline()), (1, None));
+    assert_eq!(
+        (rig.disk.descriptors(), rig.journal.deadline()),
+        (1, Some(rig.now + LIMITS.erasure_period()))
+    );
 
     let round = |rig: &mut Rig| {
         rig.append_to_all(1500);
