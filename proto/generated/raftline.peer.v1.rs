@@ -1846,6 +1846,10 @@ pub struct ReadTermsReply {
     /// its saved vote. Older brokers leave it empty.
     #[prost(uint64, repeated, tag = "6")]
     pub abstaining: ::prost::alloc::vec::Vec<u64>,
+    /// The Raft groups whose state machine on this broker is stopped, or has not loaded its log since the broker started.
+    /// Older brokers leave it empty.
+    #[prost(uint64, repeated, tag = "7")]
+    pub unready_machines: ::prost::alloc::vec::Vec<u64>,
 }
 /// The voters of a group, as sorted node ids.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -217,8 +217,10 @@ impl Forwarding for ForwardingService {
             )
         })?;
         let ids = |nodes: &[NodeId]| nodes.iter().map(|node| node.0).collect();
+        let unready_machines = self.0.health.unready_machines();
 
         Ok(Response::new(ReadTermsReply {
+            unready_machines: unready_machines.iter().map(|group| group.0).collect(),
             led: told
                 .led
                 .iter()

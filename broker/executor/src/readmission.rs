@@ -59,6 +59,8 @@ pub struct ReplicaTerms {
     /// The Raft groups for which the reporting broker knows a term but cannot vote, because its replica is offline or
     /// has lost its saved vote.
     pub abstaining: Vec<GroupId>,
+    /// The Raft groups whose state machine cannot serve on the reporting broker. Only the safe-to-stop check reads it.
+    pub unready_machines: Vec<GroupId>,
 }
 
 impl ReplicaTerms {

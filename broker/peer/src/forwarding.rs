@@ -352,6 +352,7 @@ impl RemoteBroker {
                     .collect(),
                 voteless: reply.voteless.into_iter().map(GroupId).collect(),
                 abstaining: reply.abstaining.into_iter().map(GroupId).collect(),
+                unready_machines: reply.unready_machines.into_iter().map(GroupId).collect(),
                 partners: reply
                     .partners
                     .into_iter()

@@ -25,7 +25,7 @@ use raftline_engine::view::NodeView;
 use raftline_executor::machine_log::stores_records;
 use raftline_identity::Identity;
 use raftline_machines::runtime::LoadProgress;
-use raftline_proto::ids::{GroupId, NodeId};
+use raftline_proto::ids::{GroupId, NodeId, Offset};
 use raftline_proto::metadata::PartitionRecord;
 use raftline_shard::controller::internal_topics::AUDIT;
 use raftline_shard::limits::ACCESS_LEVEL;
@@ -62,6 +62,8 @@ pub struct Health {
     pub stopping: CancellationToken,
     /// The names of the replicas that have not caught up since the start. `None` before the first check.
     behind: Mutex<Option<BTreeMap<GroupId, String>>>,
+    /// The replicas in `behind`, and those that cannot catch up for lack of a leader. `None` before the first check.
+    starting: Mutex<Option<BTreeSet<GroupId>>>,
     /// The partitions that had a timestamp more than a century ahead when the logs were last measured.
     far_future_logs: Mutex<BTreeSet<GroupId>>,
 }
@@ -97,6 +99,7 @@ impl Health {
             slots,
             stopping,
             behind: Mutex::default(),
+            starting: Mutex::default(),
             far_future_logs: Mutex::default(),
         }
     }
@@ -272,20 +275,53 @@ impl Health {
     /// Returns the local replicas that serve no requests because their state machine is loading. Each has a clause
     /// with its progress, which can follow "because".
     pub fn loading_machines(&self) -> BTreeMap<GroupId, String> {
+        let mut loads = self.first_loads();
+        let long_loads = self.machines.long_loads(self.clock.monotonic());
+        loads.extend(
+            long_loads
+                .into_iter()
+                .map(|(group, progress)| (group, Some(progress))),
+        );
+
         let mut loading = BTreeMap::new();
-        for (group, progress) in self.machines.long_loads(self.clock.monotonic()) {
+        for (group, progress) in loads {
             // An offline or leaderless replica is reported as such, and waiting would not end its load.
             let is_offline = self.view.failure(group).is_some()
                 || self.view.waiting_logs.read().contains_key(&group);
             let leader = self.view.leader(group).and_then(|known| known.leader);
 
             if !is_offline && leader.is_some() {
-                let why = format!("it is still {}", describe_load(progress));
+                let why = match progress {
+                    Some(progress) => format!("it is still {}", describe_load(progress)),
+                    None => "it has not caught up since the broker started".to_owned(),
+                };
                 loading.insert(group, why);
             }
         }
 
         loading
+    }
+
+    /// Returns the local state machines that have not caught up since the start, with the progress of those that load.
+    fn first_loads(&self) -> BTreeMap<GroupId, Option<LoadProgress>> {
+        let loads = self.machines.loads();
+        let starting = self.starting.lock();
+        let is_starting = |group: &GroupId| starting.as_ref().is_none_or(|all| all.contains(group));
+
+        loads
+            .into_iter()
+            .filter(|(group, _)| is_starting(group))
+            .collect()
+    }
+
+    /// Returns the local replicas on whose state machine no other broker may rely. Unlike the heartbeats, this includes
+    /// the first moments after a start.
+    pub fn unready_machines(&self) -> BTreeSet<GroupId> {
+        // In this order, a machine that fails meanwhile is not missed.
+        let mut unready: BTreeSet<GroupId> = self.first_loads().into_keys().collect();
+        unready.extend(self.machines.stopped(self.clock.monotonic()));
+
+        unready
     }
 
     /// Returns [`Health::machine_problems`] and [`Health::loading_machines`] as sentences.
@@ -326,7 +362,7 @@ impl Health {
     /// with none that can serve.
     pub fn not_safe_to_stop(&self) -> BoxFuture<'_, Vec<String>> {
         Box::pin(async move {
-            let votes = self.votes_elsewhere().await;
+            let peers = self.ask_peers().await;
             let coordinator = self.replicas.report(GroupId::COORDINATOR).await;
             let own = self.identity.node();
             let outlook = self.liveness.snapshot();
@@ -352,16 +388,24 @@ impl Health {
                     .and_then(|known| known.leader);
                 let leader = leader.filter(|leader| outlook.is_up(*leader));
                 let in_sync = outlook.replicas(&self.view, record, leader).in_sync;
-                let can_vote =
-                    |node: &NodeId| votes.get(node).is_some_and(|votes| votes.has(record.group));
+                let can_vote = |node: &NodeId| {
+                    peers
+                        .get(node)
+                        .is_some_and(|peer| peer.votes.has(record.group))
+                };
                 let serves_on = |node: &NodeId| in_sync.contains(node) && can_vote(node);
                 let needs_own =
                     |voters: Vec<NodeId>| voters.contains(&own) && !is_majority(&voters, serves_on);
 
                 let is_stopped = |node: &NodeId| {
-                    conditions
-                        .get(node)
-                        .is_some_and(|condition| condition.stopped_machines.contains(&record.group))
+                    let is_in_heartbeat = conditions.get(node).is_some_and(|condition| {
+                        condition.stopped_machines.contains(&record.group)
+                    });
+
+                    is_in_heartbeat
+                        || peers
+                            .get(node)
+                            .is_some_and(|peer| peer.unready_machines.contains(&record.group))
                 };
                 let can_serve = |node: &NodeId| stores_records(record, *node) && !is_stopped(node);
                 let is_last_to_serve = can_serve(&own)
@@ -437,23 +481,33 @@ impl Health {
         })
     }
 
-    /// Asks the other brokers in which Raft groups they can vote now, omitting brokers that hang or do not respond. The
-    /// lists of in-sync replicas cannot answer this. A replica can be in sync but barred from voting because its stored
-    /// Raft votes were lost, and the metadata group has no in-sync list.
-    async fn votes_elsewhere(&self) -> BTreeMap<NodeId, Votes> {
+    /// Asks the other brokers in which Raft groups they can vote and serve now, omitting brokers that hang or do not
+    /// respond. The lists of in-sync replicas cannot answer this. A replica can be in sync but barred from voting
+    /// because its stored Raft votes were lost, and the metadata group has no in-sync list.
+    async fn ask_peers(&self) -> BTreeMap<NodeId, PeerAbilities> {
         let goes_on = |node: &NodeId| self.view.condition(*node).stuck.is_empty();
         let told = self
             .replicas
             .terms_on(self.view.alive().into_iter().filter(goes_on))
             .await;
-        let votes = told.into_iter().filter_map(|(node, told)| match told {
-            Ok(told) => Some((node, Votes::In(told.voting()))),
-            Err(status) => {
-                (status.code() == Code::Unimplemented).then_some((node, Votes::NeverLost))
-            }
-        });
 
-        votes.collect()
+        let mut peers = BTreeMap::new();
+        for (node, told) in told {
+            let abilities = match told {
+                Ok(told) => PeerAbilities {
+                    votes: Votes::In(told.voting()),
+                    unready_machines: told.unready_machines.into_iter().collect(),
+                },
+                Err(status) if status.code() == Code::Unimplemented => PeerAbilities {
+                    votes: Votes::NeverLost,
+                    unready_machines: BTreeSet::new(),
+                },
+                Err(_) => continue,
+            };
+            peers.insert(node, abilities);
+        }
+
+        peers
     }
 
     /// Keeps the stopped state machines in this broker's heartbeats current, so that no broker relies on them.
@@ -480,8 +534,9 @@ impl Health {
         self.view.current().await;
         let own = self.identity.node();
         let image = self.view.image();
-        let mut behind = BTreeMap::new();
+        self.machines.wait_until_followed(image.applied).await;
 
+        let mut behind = BTreeMap::new();
         for topic in image.topics.iter() {
             for (record, at) in topic.partitions.iter().zip(0..) {
                 if record.replicas.contains(&own) {
@@ -490,6 +545,7 @@ impl Health {
             }
         }
 
+        let mut log_ends = BTreeMap::new();
         let mut changes = self.view.changes();
         loop {
             changes.borrow_and_update();
@@ -507,7 +563,8 @@ impl Health {
                     continue;
                 };
 
-                match self.progress(record).await {
+                let log_end = log_ends.entry(group).or_insert(Offset(u64::MAX));
+                match self.progress(record, log_end).await {
                     Progress::CaughtUp => continue,
                     Progress::Behind => drop(names.insert(group, name.clone())),
                     Progress::Loading(progress) => {
@@ -522,6 +579,7 @@ impl Health {
 
             // A leaderless partition can only get a leader after a change of the view.
             let waits_for_others = names.is_empty();
+            *self.starting.lock() = Some(behind.keys().copied().collect());
             *self.behind.lock() = Some(names);
 
             if behind.is_empty() || (waits_for_others && changes.changed().await.is_err()) {
@@ -532,7 +590,8 @@ impl Health {
         }
     }
 
-    async fn progress(&self, record: &PartitionRecord) -> Progress {
+    /// Checks one replica. `log_end` keeps the lowest end that its log has had, which its state machine must reach.
+    async fn progress(&self, record: &PartitionRecord, log_end: &mut Offset) -> Progress {
         let group = record.group;
         let own = self.identity.node();
         if self.view.failure(group).is_some() {
@@ -541,6 +600,7 @@ impl Health {
         let ReplicaReport::Open(replica) = self.replicas.report(group).await else {
             return Progress::Behind;
         };
+        *log_end = replica.end_offset.min(*log_end);
 
         let outlook = self.liveness.snapshot();
         let leader = self.view.leader(group).and_then(|known| known.leader);
@@ -550,7 +610,7 @@ impl Health {
             let condition = conditions.get(&node);
             node != own && condition.is_some_and(|it| it.stopped_machines.contains(&group))
         };
-        let machine_progress = match self.machines.load_progress(group) {
+        let machine_progress = match self.machines.load_progress(group, *log_end) {
             // If the log yields no correct state, only the leader's machine fails. Its followers would load for ever.
             Some(load) if load.has_reached_end && leader.is_some_and(is_stopped_peer) => {
                 Progress::CaughtUp
@@ -579,6 +639,12 @@ impl Health {
             None => Progress::Leaderless,
         }
     }
+}
+
+/// What another broker can do for its partitions.
+struct PeerAbilities {
+    votes: Votes,
+    unready_machines: BTreeSet<GroupId>,
 }
 
 /// The Raft groups in which a broker can vote.

@@ -31,6 +31,38 @@ async fn a_restarted_node_is_ready_only_once_it_has_loaded_its_state() {
 }
 
 #[tokio::test]
+async fn a_replica_is_no_substitute_in_the_first_moments_after_its_start() {
+    let mut cluster = Cluster::start().await;
+    let group = cluster.create(&[3, 1, 2]).await;
+    assert_eq!(group.propose("a".into()).await, Ok(1));
+    let client = cluster.node(3).client().await.unwrap();
+
+    for id in [1, 2] {
+        assert_eq!(cluster.count(id).await, 1);
+        cluster.stop(id).await;
+        cluster.faults(id).apply_blocks.set(true);
+        cluster.resume(id).await;
+    }
+
+    eventually_async("both replicas are known to load", async || {
+        let status = client.admin().node_health(NodeId(3)).await;
+        let Some(health) = status.ok().and_then(|status| status.health) else {
+            return false;
+        };
+
+        let reasons = health.not_safe_to_stop.concat();
+        assert!(!reasons.is_empty(), "node 3 was safe to stop");
+        reasons.contains("is still loading there or has failed: books/0")
+    })
+    .await;
+
+    for id in [1, 2] {
+        cluster.faults(id).apply_blocks.set(false);
+    }
+    cluster.finish().await;
+}
+
+#[tokio::test]
 async fn the_last_replica_that_can_read_the_snapshot_is_not_safe_to_stop() {
     let mut cluster = Cluster::start().await;
     let group = cluster.create(&[3, 1, 2]).await;

@@ -147,6 +147,7 @@ impl<M: Machine> MachineDriver<M> {
             {
                 let mut status = self.status.lock();
                 status.is_nearly_full = self.runtime.machine().is_nearly_full();
+                status.applied = self.runtime.applied();
                 status.loading = self.runtime.load_progress();
                 if status.loading.is_none() {
                     status.loading_since = None;

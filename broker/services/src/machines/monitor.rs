@@ -6,16 +6,19 @@ use raftline_balancer::report::Traffic;
 use raftline_machines::footprint::Footprint;
 use raftline_machines::progress::{Activity, Progress};
 use raftline_machines::runtime::LoadProgress;
-use raftline_proto::ids::GroupId;
+use raftline_proto::ids::{GroupId, Index, Offset};
 use raftline_proto::time::Monotonic;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
+use tokio::sync::watch;
 
 /// The statuses of the running state machines.
 #[derive(Default)]
 pub(crate) struct MachineMonitor {
     statuses: Mutex<BTreeMap<GroupId, Weak<Mutex<MachineStatus>>>>,
+    /// The version of the metadata for which all machines have been started.
+    followed: watch::Sender<Index>,
 }
 
 /// The conditions of a state machine that the broker's health reports.
@@ -29,6 +32,8 @@ pub(crate) struct MachineStatus {
     /// When the current load began, or when its partition got a leader if that was later. A replica may be unable to
     /// read its log without a leader.
     pub(crate) loading_since: Option<Monotonic>,
+    /// The offset after the last record in the state, while the state is known to be correct.
+    pub(crate) applied: Option<Offset>,
     /// A problem that needs an operator, although the machine serves requests.
     pub(crate) warning: Option<String>,
     /// When the machine's current step began. `None` while its task waits.
@@ -60,6 +65,20 @@ impl MachineMonitor {
         status
     }
 
+    pub(crate) fn note_followed(&self, metadata: Index) {
+        self.followed.send_replace(metadata);
+    }
+
+    /// Waits until every machine that this version of the metadata assigns to the broker has a status.
+    pub(crate) async fn wait_until_followed(&self, metadata: Index) {
+        // The sender lives as long as this monitor.
+        let _ = self
+            .followed
+            .subscribe()
+            .wait_for(|followed| *followed >= metadata)
+            .await;
+    }
+
     pub(crate) fn problems(&self, now: Monotonic) -> BTreeMap<GroupId, MachineProblem> {
         let statuses = self.statuses.lock();
         statuses
@@ -85,15 +104,31 @@ impl MachineMonitor {
             .collect()
     }
 
-    /// Returns the progress of a partition's machine if it is loading, however briefly, and has not failed.
-    pub(crate) fn load_progress(&self, group: GroupId) -> Option<LoadProgress> {
+    /// Returns the progress of a partition's machine if it is loading, however briefly, or lacks records below `end`.
+    /// Returns `None` for a machine that has failed.
+    pub(crate) fn load_progress(&self, group: GroupId, end: Offset) -> Option<LoadProgress> {
         let status = self.statuses.lock().get(&group)?.upgrade()?;
         let status = status.lock();
         if status.failure.is_some() {
             return None;
         }
 
-        status.loading
+        let Some(next) = status.applied else {
+            return status.loading;
+        };
+
+        // After a start, a machine reaches the last known commit index, which may be far from the end of the log.
+        let end = status.loading.map_or(end, |loading| loading.end.max(end));
+        (next < end).then_some(LoadProgress {
+            next,
+            end,
+            has_reached_end: false,
+        })
+    }
+
+    /// Returns the Raft group of each machine, with the machine's progress if it is loading.
+    pub(crate) fn loads(&self) -> Vec<(GroupId, Option<LoadProgress>)> {
+        self.read_each(|status| status.loading)
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -170,7 +205,6 @@ impl MachineStatus {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use raftline_proto::ids::Offset;
 
     #[test]
     fn a_load_delays_readiness_at_once_but_stops_a_machine_only_if_it_lasts() {
@@ -185,7 +219,7 @@ mod tests {
         let status = monitor.register(group);
 
         status.lock().loading = Some(progress);
-        assert_eq!(monitor.load_progress(group), Some(progress));
+        assert_eq!(monitor.load_progress(group, Offset::ZERO), Some(progress));
         assert!(monitor.stopped(late).is_empty());
 
         status.lock().loading_since = Some(Monotonic::ZERO);
@@ -196,7 +230,21 @@ mod tests {
         status.lock().failure = Some("its snapshot is unreadable".to_owned());
         assert!(monitor.stopped(Monotonic(1)).contains(&group));
         assert!(monitor.long_loads(late).is_empty());
-        assert_eq!(monitor.load_progress(group), None);
+        assert_eq!(monitor.load_progress(group, Offset::ZERO), None);
+    }
+
+    #[test]
+    fn a_machine_that_has_only_reached_a_stale_commit_index_is_still_loading() {
+        let group = GroupId(7);
+        let monitor = MachineMonitor::default();
+        let status = monitor.register(group);
+
+        status.lock().applied = Some(Offset(3));
+        let progress = monitor.load_progress(group, Offset(9)).unwrap();
+        assert_eq!((progress.next, progress.end), (Offset(3), Offset(9)));
+
+        status.lock().applied = Some(Offset(9));
+        assert_eq!(monitor.load_progress(group, Offset(9)), None);
     }
 
     #[test]

@@ -90,14 +90,18 @@ impl MachineRegistry {
     pub(crate) fn follow_metadata(&self) -> impl Future<Output = ()> + use<> {
         let running = RunningSets(self.sets.clone());
         let stop = self.stop.clone();
-        let mut changes = self.links.view.changes();
+        let view = Arc::clone(&self.links.view);
+        let monitor = Arc::clone(&self.threads.monitor);
+        let mut changes = view.changes();
         changes.mark_changed();
 
         async move {
             while let Some(Ok(())) = stop.run_until_cancelled(changes.changed()).await {
+                let metadata = view.image().applied;
                 for set in &running.0 {
                     set.follow_metadata();
                 }
+                monitor.note_followed(metadata);
             }
         }
     }
