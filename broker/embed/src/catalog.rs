@@ -72,6 +72,9 @@ impl Node {
 
     /// Opens a group, and creates it if it does not exist. An existing group keeps its options.
     ///
+    /// After a restart, this waits up to 30 seconds for a majority of the nodes, because the group may have been
+    /// deleted meanwhile. Without one, it then opens the group that this node remembers.
+    ///
     /// # Errors
     /// Fails if the name is not a valid topic name or is in other use, or if too few nodes have registered the machine
     /// within 30 seconds.
@@ -177,6 +180,18 @@ impl NodeContext {
         self.check_running()
     }
 
+    /// Waits longer than [`Self::wait_for_metadata`], because the other nodes may start much later than this one.
+    async fn wait_for_controller(&self, retries: &mut Retries<'_>) -> Result<(), Error> {
+        let own = self.broker.identity.node();
+        while self.broker.view.may_lack_topics(own) {
+            if retries.pause().await.is_err() {
+                break;
+            }
+        }
+
+        self.check_running()
+    }
+
     async fn find(&self, name: &str) -> Result<Arc<TopicImage>, Error> {
         self.wait_for_metadata().await?;
         if let Some(topic) = self.broker.cluster.topic(name) {
@@ -197,7 +212,6 @@ impl NodeContext {
         machine: &str,
         options: GroupOptions,
     ) -> Result<Arc<TopicImage>, Error> {
-        self.wait_for_metadata().await?;
         if options.replicas == Some(0) {
             return Err(Error::Rejected(
                 "a group needs at least one replica".to_owned(),
@@ -206,6 +220,7 @@ impl NodeContext {
 
         let cluster = &self.broker.cluster;
         let mut retries = self.retries(TIMEOUT);
+        self.wait_for_controller(&mut retries).await?;
 
         loop {
             if let Some(topic) = cluster.topic(name) {

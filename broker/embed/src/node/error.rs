@@ -1,6 +1,6 @@
 //! The errors of a node, in types that do not change with the broker's internals.
 
-use super::flags::with_builder_calls;
+use super::flags::{config_error_with_builder_calls, with_builder_calls};
 use raftline_broker::config::ConfigError;
 use raftline_broker::server::ServeError;
 use raftline_client::ConnectError;
@@ -97,7 +97,7 @@ impl NodeError {
     }
 
     pub(crate) fn of_config(error: ConfigError) -> Self {
-        Self::Config(with_builder_calls(&error.to_string()))
+        Self::Config(config_error_with_builder_calls(&error.to_string()))
     }
 
     pub(super) fn unexpected_end() -> Self {

@@ -21,6 +21,20 @@ pub(super) fn with_builder_calls(message: &str) -> String {
     pieces.join("`")
 }
 
+/// Like [`with_builder_calls`], but also replaces the names of the options that only the builder sets.
+pub(super) fn config_error_with_builder_calls(message: &str) -> String {
+    let mut rewritten = with_builder_calls(message);
+    for key in ["node-id", "peer", "grpc"]
+        .into_iter()
+        .filter_map(Key::find)
+    {
+        let call = builder_call(key, None);
+        rewritten = rewritten.replace(&format!("`{}`", key.name), &format!("`{call}`"));
+    }
+
+    rewritten
+}
+
 fn rewrite_prose(prose: &str) -> String {
     let mut rewritten = Vec::new();
     let mut words = prose.split(' ').peekable();

@@ -410,7 +410,8 @@ fn mistakes_are_reported_before_the_directory_is_created() {
         (builder().option("log-level", "info"), "`tracing`"),
         (builder().leader_leases(101), "from 0 to 100"),
         (builder().peers([(1, "no port")]), "ID=HOST:PORT"),
-        (Node::builder(0, &data_dir), "`node-id`"),
+        (Node::builder(0, &data_dir), "`Node::builder(id, _)`"),
+        (builder().listen("127.0.0.1"), "`.listen(..)`"),
     ] {
         let error = error_of(mistake);
         assert!(matches!(error, NodeError::Config(_)), "{error:?}");

@@ -2,6 +2,7 @@
 
 use crate::cluster::{Cluster, GROUP};
 use crate::ledger::{Ledger, Padding};
+use futures_util::FutureExt;
 use raftline_embed::client::{ProducerConfig, Record};
 use raftline_embed::{Consistency, Error, GroupOptions, Node};
 use raftline_wait::eventually_async;
@@ -159,5 +160,34 @@ async fn a_restarted_node_does_not_open_a_group_that_was_deleted_meanwhile() {
         .unwrap();
     assert_eq!(group.propose("new".to_owned()).await, Ok(1));
 
+    cluster.finish().await;
+}
+
+#[tokio::test]
+async fn a_node_that_restarts_long_before_the_others_does_not_open_a_deleted_group() {
+    let mut cluster = Cluster::start().await;
+    let group = cluster.create(&[1, 2, 3]).await;
+    assert_eq!(group.propose("old".to_owned()).await, Ok(1));
+    assert_eq!(cluster.count(3).await, 1);
+
+    cluster.stop(3).await;
+    group.delete().await.unwrap();
+    cluster.stop(1).await;
+    cluster.stop(2).await;
+    let node = cluster.builder(3).start().await.unwrap();
+
+    // `open` gives up waiting for the other nodes much sooner than `open_or_create`.
+    let options = GroupOptions::default().replicas(2);
+    let mut opening = Box::pin(node.open_or_create_with::<Ledger>(GROUP, options));
+    assert!((&mut opening).now_or_never().is_none());
+    node.open::<Ledger>(GROUP).await.unwrap();
+    assert!((&mut opening).now_or_never().is_none());
+
+    cluster.resume(1).await;
+    cluster.resume(2).await;
+    let group = opening.await.unwrap();
+    assert_eq!(group.propose("new".to_owned()).await, Ok(1));
+
+    cluster.add(node);
     cluster.finish().await;
 }
