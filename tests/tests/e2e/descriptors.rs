@@ -35,7 +35,7 @@ async fn a_topic_over_the_descriptor_limit_is_rejected_and_smaller_ones_work() {
         .await
         .expect_err("too many")
         .to_string();
-    expect!["this request needs 400 replicas on broker N, which has room for only 112 more (its limit is 128). Ask for fewer partitions or replicas, or add brokers. That broker's startup log says how to raise the limit: search for `can hold at most`"].assert_eq(&any_broker(&refusal));
+    expect!["this request needs 400 replicas on broker N, which has room for only 112 more (its limit is 128). Ask for fewer partitions or replicas, or add brokers. That broker's startup log says how to raise the limit, usually with `ulimit -n`: search for `can hold at most`"].assert_eq(&any_broker(&refusal));
 
     client
         .admin()
@@ -50,7 +50,7 @@ async fn a_topic_over_the_descriptor_limit_is_rejected_and_smaller_ones_work() {
         .await
         .expect_err("one too many")
         .to_string();
-    expect!["this request needs 13 replicas on broker N, which has room for only 12 more (its limit is 128). Ask for fewer partitions or replicas, or add brokers. That broker's startup log says how to raise the limit: search for `can hold at most`"].assert_eq(&any_broker(&more));
+    expect!["this request needs 13 replicas on broker N, which has room for only 12 more (its limit is 128). Ask for fewer partitions or replicas, or add brokers. That broker's startup log says how to raise the limit, usually with `ulimit -n`: search for `can hold at most`"].assert_eq(&any_broker(&more));
 
     client
         .admin()

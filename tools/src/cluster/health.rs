@@ -57,7 +57,8 @@ impl Health {
                 FindingCode::NoController,
                 "the metadata group has no leader (controller), so topics and settings cannot be changed. \
                  Start the brokers that are down. If none is down, look below for a broker whose copy of the \
-                 metadata is offline",
+                 metadata is offline. A broker that has restarted meanwhile refuses writes, unless it has \
+                 --stale-metadata-writes true",
             ));
         }
 

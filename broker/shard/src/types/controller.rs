@@ -586,7 +586,8 @@ impl fmt::Display for ControllerError {
                     formatter,
                     "this request needs {asked} replicas on broker {node}, which has room for only {room} \
                      more (its limit is {max}). Ask for fewer partitions or replicas, or add brokers. That \
-                     broker's startup log says how to raise the limit: search for `can hold at most`"
+                     broker's startup log says how to raise the limit, usually with `ulimit -n`: search for \
+                     `can hold at most`"
                 )
             }
             Self::BalancerOutdated => formatter.write_str(
