@@ -90,6 +90,21 @@ def returning_replica() -> None:
         check_contents(site, PAST_BATCHES, TABLE_KEYS)
 
 
+def returning_replica_of_release() -> None:
+    """afb9fc2e accepts no files for a log that has entries, so the leader must send the entries."""
+    with AgedSite(is_released=True) as site:
+        site.fill(table_keys=1)
+        site.stop_and_age(PAST_BATCHES_OF_RELEASE, absent_broker=3)
+
+        site.released_brokers = {3}
+        site.start_all()
+        site.wait_until_loaded()
+
+        site.ok(f"partition move settings/0 --replicas 3,1,2 --timeout {TIMEOUT}")
+        site.stop(1)
+        check_contents(site, PAST_BATCHES_OF_RELEASE, table_keys=1)
+
+
 def restore_from_bucket() -> None:
     with upgraded_site() as site:
         backup = site.json("backup create")
