@@ -141,8 +141,8 @@ async fn a_node_can_replace_another_as_soon_as_it_has_started() {
     cluster.finish().await;
 }
 
-#[tokio::test]
-async fn a_restarted_node_does_not_open_a_group_that_was_deleted_meanwhile() {
+/// Returns a cluster whose group was deleted after node 3 stopped. That node is still down.
+async fn cluster_whose_node_3_missed_a_deletion() -> Cluster {
     let mut cluster = Cluster::start().await;
     let group = cluster.create(&[1, 2, 3]).await;
     assert_eq!(group.propose("old".to_owned()).await, Ok(1));
@@ -150,6 +150,13 @@ async fn a_restarted_node_does_not_open_a_group_that_was_deleted_meanwhile() {
 
     cluster.stop(3).await;
     group.delete().await.unwrap();
+
+    cluster
+}
+
+#[tokio::test]
+async fn a_restarted_node_does_not_open_a_group_that_was_deleted_meanwhile() {
+    let mut cluster = cluster_whose_node_3_missed_a_deletion().await;
     cluster.resume(3).await;
 
     let options = GroupOptions::default().replicas(2);
@@ -165,13 +172,7 @@ async fn a_restarted_node_does_not_open_a_group_that_was_deleted_meanwhile() {
 
 #[tokio::test]
 async fn a_node_that_restarts_long_before_the_others_does_not_open_a_deleted_group() {
-    let mut cluster = Cluster::start().await;
-    let group = cluster.create(&[1, 2, 3]).await;
-    assert_eq!(group.propose("old".to_owned()).await, Ok(1));
-    assert_eq!(cluster.count(3).await, 1);
-
-    cluster.stop(3).await;
-    group.delete().await.unwrap();
+    let mut cluster = cluster_whose_node_3_missed_a_deletion().await;
     cluster.stop(1).await;
     cluster.stop(2).await;
     let node = cluster.builder(3).start().await.unwrap();
