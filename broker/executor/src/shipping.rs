@@ -30,7 +30,8 @@ pub(crate) struct Shipments<D: Disk> {
 pub struct ShippingThresholds {
     /// Files are sent only if Raft would send at least this many bytes.
     pub bytes_min: u64,
-    /// If the follower holds a part of the log, the files may be this many times as large as what Raft would send.
+    /// The maximum ratio of the files' size to the size of the entry headers that a follower lacks. It applies only if
+    /// the follower already has part of the log.
     pub ratio_max: u64,
 }
 

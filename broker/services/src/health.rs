@@ -641,7 +641,7 @@ impl Health {
     }
 }
 
-/// What another broker can do for its partitions.
+/// Another broker's answer to the safe-to-stop check.
 struct PeerAbilities {
     votes: Votes,
     unready_machines: BTreeSet<GroupId>,
