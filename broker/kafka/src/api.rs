@@ -106,8 +106,8 @@ const TABLE: [Row; 61] = [
     row(Api::ListGroups,               16, (0, 0, 5),   5, Some(3)),
     row(Api::SaslHandshake,            17, (0, 0, 1),   1, None),
     row(Api::ApiVersions,              18, (0, 0, 5),   5, Some(3)),
-    row(Api::CreateTopics,             19, (2, 2, 7),   7, Some(5)),
-    row(Api::DeleteTopics,             20, (1, 1, 6),   6, Some(4)),
+    row(Api::CreateTopics,             19, (0, 0, 7),   7, Some(5)),
+    row(Api::DeleteTopics,             20, (0, 0, 6),   6, Some(4)),
     row(Api::DeleteRecords,            21, (0, 0, 2),   2, Some(2)),
     row(Api::InitProducerId,           22, (0, 0, 5),   5, Some(2)),
     row(Api::OffsetForLeaderEpoch,     23, (2, 2, 4),   4, Some(4)),
@@ -116,12 +116,12 @@ const TABLE: [Row; 61] = [
     row(Api::EndTxn,                   26, (0, 0, 5),   5, Some(3)),
     row(Api::WriteTxnMarkers,          27, (1, 1, 2),   2, Some(1)),
     row(Api::TxnOffsetCommit,          28, (0, 0, 6),   6, Some(3)),
-    row(Api::DescribeAcls,             29, (1, 1, 3),   3, Some(2)),
-    row(Api::CreateAcls,               30, (1, 1, 3),   3, Some(2)),
-    row(Api::DeleteAcls,               31, (1, 1, 3),   3, Some(2)),
-    row(Api::DescribeConfigs,          32, (1, 1, 4),   4, Some(4)),
+    row(Api::DescribeAcls,             29, (0, 0, 3),   3, Some(2)),
+    row(Api::CreateAcls,               30, (0, 0, 3),   3, Some(2)),
+    row(Api::DeleteAcls,               31, (0, 0, 3),   3, Some(2)),
+    row(Api::DescribeConfigs,          32, (0, 0, 4),   4, Some(4)),
     row(Api::AlterConfigs,             33, (0, 0, 2),   2, Some(2)),
-    row(Api::DescribeLogDirs,          35, (1, 1, 5),   5, Some(2)),
+    row(Api::DescribeLogDirs,          35, (0, 0, 5),   5, Some(2)),
     row(Api::SaslAuthenticate,         36, (0, 0, 2),   2, Some(2)),
     row(Api::CreatePartitions,         37, (0, 0, 3),   3, Some(2)),
     row(Api::DeleteGroups,             42, (0, 0, 3),   3, Some(2)),
@@ -444,7 +444,7 @@ mod tests {
             let is_covered =
                 may_be_ahead || crate::extended::base_version(api, api.last_version()) <= range.max;
             assert!(
-                range.min <= api.first_version() && is_covered,
+                range.min <= crate::legacy::first_current_version(api) && is_covered,
                 "{api}: {range}"
             );
 

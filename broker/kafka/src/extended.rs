@@ -2,12 +2,13 @@
 //! hand, but use the crate's types, so that one handler serves all versions.
 
 pub(crate) mod requests;
-mod responses;
+pub(crate) mod responses;
 
 pub use requests::TxnCommitRequest;
 pub use responses::{ExtendedResponse, encode};
 
 use crate::api::Api;
+use crate::legacy::first_current_version;
 
 /// The first version of OffsetCommit and OffsetFetch that has topic ids in place of names.
 pub const OFFSET_IDS_FROM: i16 = 10;
@@ -15,9 +16,11 @@ pub const OFFSET_IDS_FROM: i16 = 10;
 /// The first version of TxnOffsetCommit that has topic ids in place of names (KIP-1319).
 pub const TXN_OFFSET_IDS_FROM: i16 = 6;
 
-/// Returns the crate's version that `version` extends, or `version` itself if it is not one of this module's.
+/// Returns the crate's version that is nearest to `version`: its last for a version of this module, its first for a
+/// legacy version, and otherwise `version` itself.
 #[must_use]
 pub fn base_version(api: Api, version: i16) -> i16 {
+    let version = version.max(first_current_version(api));
     let base = BASES.iter().find(|(extended, _)| *extended == api);
     base.map_or(version, |(_, base)| version.min(*base))
 }

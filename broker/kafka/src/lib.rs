@@ -25,6 +25,7 @@ pub mod extended;
 pub mod fetch;
 pub mod frame;
 pub mod leader;
+mod legacy;
 pub mod limits;
 pub mod messages;
 pub mod outcome;

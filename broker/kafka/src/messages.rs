@@ -1,12 +1,13 @@
 //! Decodes request bodies after the precheck, and encodes responses as frames.
 //!
 //! Produce, Fetch, ApiVersions and the messages in [`crate::shares`] are hand-written. The other messages use the types of the
-//! `kafka-protocol` crate. [`crate::extended`] has the versions that this crate lacks.
+//! `kafka-protocol` crate. [`crate::extended`] and `legacy` have the versions that this crate lacks.
 
 use crate::api::Api;
 use crate::api_versions::ApiVersionsRequest;
 use crate::extended::{TxnCommitRequest, base_version, requests};
 use crate::fetch::FetchRequest;
+use crate::legacy;
 use crate::limits::REQUEST_ELEMENTS_MAX;
 use crate::outcome::MayFail;
 use crate::precheck::{Cost, PrecheckError, Shape, precheck};
@@ -42,7 +43,7 @@ macro_rules! set_throttle_time {
 }
 
 macro_rules! messages {
-    ($($api:ident: $request:ident, $answer:ident, $shape:ident;)+) => {
+    ($($api:ident: $request:ident, $answer:ident, $shape:ident $(, $legacy_encoder:ident)?;)+) => {
         /// A decoded request body, with one variant per supported API.
         #[derive(Clone, Debug, PartialEq)]
         pub enum Body {
@@ -72,10 +73,15 @@ macro_rules! messages {
                     api @ Api::ShareFetch => Ok(Self::ShareFetch(ShareRequest::decode(api, version, body)?)),
                     api @ Api::ShareAcknowledge => Ok(Self::ShareAcknowledge(ShareRequest::decode(api, version, body)?)),
                     Api::DescribeShareGroupOffsets => Ok(Self::DescribeShareGroupOffsets(ShareOffsetsRequest::decode(body)?)),
-                    Api::OffsetCommit if is_extended => decode_extended(request, requests::offset_commit).map(Self::OffsetCommit),
-                    Api::OffsetFetch if is_extended => decode_extended(request, requests::offset_fetch).map(Self::OffsetFetch),
-                    Api::WriteTxnMarkers if is_extended => decode_extended(request, requests::write_txn_markers).map(Self::WriteTxnMarkers),
-                    Api::TxnOffsetCommit if is_extended => decode_extended(request, requests::txn_offset_commit).map(Self::TxnOffsetCommit),
+                    Api::OffsetCommit if is_extended => decode_by_hand(request, requests::offset_commit).map(Self::OffsetCommit),
+                    Api::OffsetFetch if is_extended => decode_by_hand(request, requests::offset_fetch).map(Self::OffsetFetch),
+                    Api::WriteTxnMarkers if is_extended => decode_by_hand(request, requests::write_txn_markers).map(Self::WriteTxnMarkers),
+                    Api::TxnOffsetCommit if is_extended => decode_by_hand(request, requests::txn_offset_commit).map(Self::TxnOffsetCommit),
+                    Api::CreateTopics if version == 0 => decode_by_hand(request, legacy::requests::create_topics).map(Self::CreateTopics),
+                    Api::DescribeAcls if version == 0 => decode_by_hand(request, legacy::requests::describe_acls).map(Self::DescribeAcls),
+                    Api::CreateAcls if version == 0 => decode_by_hand(request, legacy::requests::create_acls).map(Self::CreateAcls),
+                    Api::DeleteAcls if version == 0 => decode_by_hand(request, legacy::requests::delete_acls).map(Self::DeleteAcls),
+                    Api::DescribeConfigs if version == 0 => decode_by_hand(request, legacy::requests::describe_configs).map(Self::DescribeConfigs),
                     api @ Api::TxnOffsetCommit => decode::<m::TxnOffsetCommitRequest>(api, &shapes::TXN_OFFSET_COMMIT, version, body)
                         .map(|message| Self::TxnOffsetCommit(message.into())),
                     $(Api::$api => decode(Api::$api, &shapes::$shape, version, body).map(Self::$api),)+
@@ -168,6 +174,7 @@ macro_rules! messages {
 
         $(impl Response for m::$answer {
             const API: Api = Api::$api;
+            $(const LEGACY_ENCODER: Option<BodyEncoder<Self>> = Some(legacy::responses::$legacy_encoder);)?
 
             fn set_throttle_time(&mut self, millis: i32) {
                 set_throttle_time!($api, self, millis);
@@ -189,8 +196,8 @@ messages! {
     DescribeGroups: DescribeGroupsRequest, DescribeGroupsResponse, DESCRIBE_GROUPS;
     ListGroups: ListGroupsRequest, ListGroupsResponse, LIST_GROUPS;
     SaslHandshake: SaslHandshakeRequest, SaslHandshakeResponse, SASL_HANDSHAKE;
-    CreateTopics: CreateTopicsRequest, CreateTopicsResponse, CREATE_TOPICS;
-    DeleteTopics: DeleteTopicsRequest, DeleteTopicsResponse, DELETE_TOPICS;
+    CreateTopics: CreateTopicsRequest, CreateTopicsResponse, CREATE_TOPICS, create_topics;
+    DeleteTopics: DeleteTopicsRequest, DeleteTopicsResponse, DELETE_TOPICS, delete_topics;
     DeleteRecords: DeleteRecordsRequest, DeleteRecordsResponse, DELETE_RECORDS;
     InitProducerId: InitProducerIdRequest, InitProducerIdResponse, INIT_PRODUCER_ID;
     AddPartitionsToTxn: AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, ADD_PARTITIONS_TO_TXN;
@@ -201,10 +208,10 @@ messages! {
     DescribeTransactions: DescribeTransactionsRequest, DescribeTransactionsResponse, DESCRIBE_TRANSACTIONS;
     ListTransactions: ListTransactionsRequest, ListTransactionsResponse, LIST_TRANSACTIONS;
     OffsetForLeaderEpoch: OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse, OFFSET_FOR_LEADER_EPOCH;
-    DescribeAcls: DescribeAclsRequest, DescribeAclsResponse, DESCRIBE_ACLS;
+    DescribeAcls: DescribeAclsRequest, DescribeAclsResponse, DESCRIBE_ACLS, describe_acls;
     CreateAcls: CreateAclsRequest, CreateAclsResponse, CREATE_ACLS;
-    DeleteAcls: DeleteAclsRequest, DeleteAclsResponse, DELETE_ACLS;
-    DescribeConfigs: DescribeConfigsRequest, DescribeConfigsResponse, DESCRIBE_CONFIGS;
+    DeleteAcls: DeleteAclsRequest, DeleteAclsResponse, DELETE_ACLS, delete_acls;
+    DescribeConfigs: DescribeConfigsRequest, DescribeConfigsResponse, DESCRIBE_CONFIGS, describe_configs;
     AlterConfigs: AlterConfigsRequest, AlterConfigsResponse, ALTER_CONFIGS;
     DescribeLogDirs: DescribeLogDirsRequest, DescribeLogDirsResponse, DESCRIBE_LOG_DIRS;
     SaslAuthenticate: SaslAuthenticateRequest, SaslAuthenticateResponse, SASL_AUTHENTICATE;
@@ -248,9 +255,15 @@ pub trait Response: Encodable + MayFail {
     /// The API that this response belongs to.
     const API: Api;
 
+    /// The encoder of the API's legacy versions, if their layout differs from their base version's.
+    const LEGACY_ENCODER: Option<BodyEncoder<Self>> = None;
+
     /// Sets the quota throttle time, in milliseconds. Early versions of some APIs do not encode it.
     fn set_throttle_time(&mut self, millis: i32);
 }
+
+/// A function that writes the body of a response in the given version.
+pub type BodyEncoder<A> = fn(&A, i16, &mut FrameWriter);
 
 impl Response for m::TxnOffsetCommitResponse {
     const API: Api = Api::TxnOffsetCommit;
@@ -271,19 +284,26 @@ pub fn encode<A: Response>(
     answer: &A,
 ) -> Result<Bytes, EncodeError> {
     let api = A::API;
-    let has_base_layout = matches!(api, Api::ListOffsets | Api::WriteTxnMarkers);
-    let version = if has_base_layout {
+    let is_legacy = version < legacy::first_current_version(api);
+    let has_base_layout = is_legacy || matches!(api, Api::ListOffsets | Api::WriteTxnMarkers);
+    let layout = if has_base_layout {
         base_version(api, version)
     } else {
         version
     };
 
-    let bytes = HEADER_BYTES_MAX + answer.compute_size(version).unwrap_or(0);
+    let bytes = HEADER_BYTES_MAX + answer.compute_size(layout).unwrap_or(0);
     let mut output = FrameWriter::frame(api.response_header_encoding(version), bytes);
     output.i32(correlation_id);
     output.no_tags();
+
+    if is_legacy && let Some(encode_body) = A::LEGACY_ENCODER {
+        encode_body(answer, version, &mut output);
+        return Ok(output.finish(0));
+    }
+
     answer
-        .encode(output.buffer(), version)
+        .encode(output.buffer(), layout)
         .map_err(|error| EncodeError {
             api,
             version,
@@ -332,8 +352,8 @@ fn decode<M: Decodable>(
     Ok(message)
 }
 
-/// Prechecks a request of [`crate::extended`], and decodes it with `fields`.
-fn decode_extended<M>(
+/// Prechecks a request of an extended or a legacy version, and decodes it with `fields`.
+fn decode_by_hand<M>(
     request: &Request,
     fields: fn(&mut Input<'_>) -> Result<M, WireError>,
 ) -> Result<M, DecodeError> {

@@ -224,7 +224,7 @@ pub(crate) const CREATE_TOPICS: Shape = Shape::of::<m::CreateTopicsRequest>(
     &[
         Field::array("topics", &CREATABLE_TOPIC),
         Field::i32("timeout_ms"),
-        Field::i8("validate_only"),
+        Field::i8("validate_only").since(1),
     ],
 );
 const CREATABLE_TOPIC: Shape = Shape::of::<m::create_topics_request::CreatableTopic>(
@@ -323,7 +323,7 @@ pub(crate) const DESCRIBE_ACLS: Shape =
 const ACL_FILTER: &[Field] = &[
     Field::i8("resource_type_filter"),
     Field::text("resource_name_filter").or_null(),
-    Field::i8("pattern_type_filter"),
+    Field::i8("pattern_type_filter").since(1),
     Field::text("principal_filter").or_null(),
     Field::text("host_filter").or_null(),
     Field::i8("operation"),
@@ -337,7 +337,7 @@ const ACL_CREATION: Shape = Shape::of::<m::create_acls_request::AclCreation>(
     &[
         Field::i8("resource_type"),
         Field::text("resource_name"),
-        Field::i8("resource_pattern_type"),
+        Field::i8("resource_pattern_type").since(1),
         Field::text("principal"),
         Field::text("host"),
         Field::i8("operation"),
@@ -356,7 +356,7 @@ pub(crate) const DESCRIBE_CONFIGS: Shape = Shape::of::<m::DescribeConfigsRequest
     "DescribeConfigs",
     &[
         Field::array("resources", &DESCRIBE_CONFIGS_RESOURCE),
-        Field::i8("include_synonyms"),
+        Field::i8("include_synonyms").since(1),
         Field::i8("include_documentation").since(3),
     ],
 );

@@ -128,7 +128,8 @@ pub(crate) fn write_txn_markers(
     Ok(m::WriteTxnMarkersRequest::default().with_markers(markers))
 }
 
-fn list<T>(
+/// Reads an array that must not be null.
+pub(crate) fn list<T>(
     input: &mut Input<'_>,
     fields: impl FnMut(&mut Input<'_>) -> Result<T, WireError>,
 ) -> Result<Vec<T>, WireError> {
@@ -136,7 +137,7 @@ fn list<T>(
 }
 
 /// Reads a nullable array of structures. It allocates exactly what the precheck has counted.
-fn optional_list<T>(
+pub(crate) fn optional_list<T>(
     input: &mut Input<'_>,
     mut fields: impl FnMut(&mut Input<'_>) -> Result<T, WireError>,
 ) -> Result<Option<Vec<T>>, WireError> {

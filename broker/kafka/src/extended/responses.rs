@@ -26,7 +26,7 @@ pub fn encode<A: ExtendedResponse>(
     response: &A,
     added: &[A::Added],
 ) -> Result<Bytes, EncodeError> {
-    if version == base_version(A::API, version) {
+    if version <= base_version(A::API, version) {
         return messages::encode(version, correlation_id, response);
     }
 
@@ -114,7 +114,8 @@ fn frame(correlation_id: i32, throttle_ms: i32, fields: impl FnOnce(&mut FrameWr
     output.finish(0)
 }
 
-fn list<T>(
+/// Writes an array of structures.
+pub(crate) fn list<T>(
     output: &mut FrameWriter,
     structures: &[T],
     mut fields: impl FnMut(&mut FrameWriter, &T),

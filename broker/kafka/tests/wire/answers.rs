@@ -41,8 +41,12 @@ fn check<A: Response + Message + Decodable + Default + PartialEq + core::fmt::De
             A::API
         );
 
-        let read: A = read(frame.clone(), version.min(A::VERSIONS.max));
-        assert_eq!(encode(version, 7, &read), Ok(frame), "{} {version}", A::API);
+        // The crate cannot read the layouts that `legacy.rs` tests.
+        if version >= A::VERSIONS.min || A::LEGACY_ENCODER.is_none() {
+            let known = version.clamp(A::VERSIONS.min, A::VERSIONS.max);
+            let read: A = read(frame.clone(), known);
+            assert_eq!(encode(version, 7, &read), Ok(frame), "{} {version}", A::API);
+        }
         written += 1;
     }
 

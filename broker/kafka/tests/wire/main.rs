@@ -2,6 +2,7 @@
 
 mod answers;
 mod fetch;
+mod legacy;
 mod produce;
 mod shapes;
 mod support;

@@ -109,11 +109,11 @@ proptest! {
     }
 
     #[test]
-    fn extended_versions_decode_exactly_what_passes_the_precheck(seed in any::<u64>()) {
+    fn extended_and_legacy_versions_decode_exactly_what_passes_the_precheck(seed in any::<u64>()) {
         let mut rng = Random(seed);
-        let extended = crate::support::shaped().filter(|(api, version, _)| base_version(*api, *version) < *version);
+        let by_hand = crate::support::shaped().filter(|(api, version, _)| base_version(*api, *version) != *version);
 
-        for (api, version, shape) in extended {
+        for (api, version, shape) in by_hand {
             let body = sample(shape, api, version, &mut rng);
             prop_assert_eq!(decode(api, version, &body).err(), None, "{} {}", api, version);
 

@@ -20,6 +20,7 @@ mod gate;
 mod handshake;
 mod internal_topic;
 mod leader_hints;
+mod legacy_versions;
 mod listeners;
 mod produce;
 mod reassignments;

@@ -27,7 +27,7 @@ use raftline_kafka::uuid::Uuid;
 use std::ops::RangeInclusive;
 
 /// Returns the advertised versions of an API, or an empty range. Produce versions 0 to 2 are left out, because they are
-/// advertised but rejected. So are the versions that `extended_versions.rs` tests.
+/// advertised but rejected. So are the versions that `extended_versions.rs` and `legacy_versions.rs` test.
 pub async fn served(connection: &mut Connection, key: ApiKey) -> RangeInclusive<i16> {
     let answer = connection.ask(0, &ApiVersionsRequest::default()).await;
     let key = key as i16;
@@ -35,12 +35,8 @@ pub async fn served(connection: &mut Connection, key: ApiKey) -> RangeInclusive<
         return RangeInclusive::new(1, 0);
     };
 
-    let first = if key == ApiKey::Produce as i16 {
-        3
-    } else {
-        line.min_version
-    };
-    first..=base_version(Api::from_key(key).unwrap(), line.max_version)
+    let api = Api::from_key(key).unwrap();
+    base_version(api, line.min_version)..=base_version(api, line.max_version)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
