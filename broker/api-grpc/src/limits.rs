@@ -71,6 +71,10 @@ pub(crate) const JSON_REQUEST_BYTES_MAX: usize = 2304 << 10;
 /// The most fields and list items in one JSON request, which bounds the memory of its parsed form.
 pub(crate) const JSON_ELEMENTS_MAX: usize = 16_384;
 
+/// The largest message of a JSON stream that is sent as one HTTP/1.1 chunk. Its buffer may be twice as large, and must
+/// leave the connection enough of its share of the response memory to fetch the next page.
+pub(crate) const JSON_MESSAGE_CHUNK_BYTES_MAX: usize = 16 << 20;
+
 /// How long a client may take to send one JSON request.
 pub(crate) const JSON_REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 

@@ -88,13 +88,14 @@ impl Gateway {
             body_bytes: body.size_hint().upper(),
         });
 
-        if head.version != Version::HTTP_2 {
+        let version = head.version;
+        if version != Version::HTTP_2 {
             body = with_first_frame(body).await?;
         }
 
         let Ok(()) = poll_fn(|context| self.poll_ready(context)).await;
         let Ok(response) = self.grpc.call(Request::from_parts(head, body)).await;
-        Ok(json_response::convert(response, &method, &identity.responses).await)
+        Ok(json_response::convert(response, &method, version, &identity.responses).await)
     }
 }
 

@@ -2,28 +2,33 @@
 
 use super::json_writer::JsonWriter;
 use crate::etcd::errors::unexpected;
-use crate::limits::TABLE_CHUNK_BYTES;
+use crate::limits::{JSON_MESSAGE_CHUNK_BYTES_MAX, TABLE_CHUNK_BYTES};
 use crate::response_body::unavailable;
 use bytes::{Buf, Bytes};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use http_body_util::{BodyExt, Full, StreamBody};
 use hyper::body::Frame;
 use prost_reflect::MethodDescriptor;
-use raftline_services::admission::response_memory::ResponseAccount;
+use raftline_services::admission::response_memory::{ResponseAccount, ResponseMemory};
 use serde_json::json;
 use std::sync::Arc;
 use tonic::body::Body;
 use tonic::codegen::http::header::{ALLOW, CONTENT_TYPE};
-use tonic::codegen::http::{HeaderMap, HeaderValue, Response, StatusCode};
+use tonic::codegen::http::{HeaderMap, HeaderValue, Response, StatusCode, Version};
 use tonic::{Code, Status};
 
-/// A gRPC body that is read as chunks of JSON. A chunk never spans two messages, since some clients parse each alone.
+/// A gRPC body that is read as chunks of JSON.
+///
+/// Clients such as etcd3gw parse each HTTP/1.1 chunk of a stream alone. A chunk therefore never spans two messages, and
+/// a stream's message is divided only if it is too large to be held.
 struct JsonChunks {
     body: Body,
     /// The received bytes that are not converted yet.
     input: Bytes,
     writer: JsonWriter,
     is_stream: bool,
+    /// The size up to which a stream's message stays in one chunk.
+    message_bytes_max: usize,
     account: Arc<ResponseAccount>,
 }
 
@@ -32,15 +37,24 @@ struct JsonChunks {
 pub(super) async fn convert(
     response: Response<Body>,
     method: &MethodDescriptor,
+    version: Version,
     account: &Arc<ResponseAccount>,
 ) -> Response<Body> {
     let (head, body) = response.into_parts();
     let is_stream = method.is_server_streaming();
+
+    // HTTP/2 has no chunks, and divides a body into small frames anyway.
+    let message_bytes_max = if version == Version::HTTP_2 {
+        TABLE_CHUNK_BYTES
+    } else {
+        JSON_MESSAGE_CHUNK_BYTES_MAX
+    };
     let mut chunks = JsonChunks {
         body,
         input: Bytes::new(),
         writer: JsonWriter::new(method.output()),
         is_stream,
+        message_bytes_max,
         account: Arc::clone(account),
     };
 
@@ -116,12 +130,23 @@ impl JsonChunks {
 
     async fn next(&mut self) -> Result<Option<Bytes>, Status> {
         let mut json = String::new();
+        let mut memory = self.account.empty();
+        let mut bytes_max = TABLE_CHUNK_BYTES;
         if self.is_stream && !self.writer.is_inside_message() {
             json.push_str("{\"result\":");
+            bytes_max = self.message_bytes_max;
         }
 
-        while json.len() < TABLE_CHUNK_BYTES {
+        while json.len() < bytes_max {
+            let is_large = json.len() >= TABLE_CHUNK_BYTES;
+            if is_large && !try_hold(&mut memory, json.capacity()) {
+                break;
+            }
+
             let Some(consumed) = self.writer.advance(&self.input, &mut json)? else {
+                if is_large {
+                    tokio::task::yield_now().await;
+                }
                 if self.read_frame().await? {
                     continue;
                 }
@@ -138,7 +163,8 @@ impl JsonChunks {
         }
 
         json.shrink_to_fit();
-        metered(&self.account, json).map(Some)
+        memory.try_overdraw(json.len()).map_err(unavailable)?;
+        Ok(Some(memory.attach_unchanged(json.into())))
     }
 
     /// Appends the next frame to the input. Returns false at the end of the body.
@@ -165,6 +191,16 @@ impl JsonChunks {
         }
         Ok(false)
     }
+}
+
+/// Reserves the memory of an unfinished chunk, if that needs no wait.
+///
+/// The rest of the message may have to wait for memory. If unfinished chunks held all of it, none would ever finish, so
+/// their connections must be open to eviction.
+fn try_hold(memory: &mut ResponseMemory, bytes: usize) -> bool {
+    let is_reserved = memory.try_grow_to(bytes);
+    memory.mark_unread();
+    is_reserved
 }
 
 fn with_body(status: StatusCode, media_type: &'static str, body: Body) -> Response<Body> {
@@ -218,3 +254,65 @@ fn http_status(status: &Status) -> StatusCode {
 }
 
 pub(super) const JSON: &str = "application/json";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::etcd::gateway::{paths, protobuf_writer};
+    use raftline_services::admission::response_memory::ResponseBudget;
+
+    /// Converts a watch stream of two events, whose values have `length` characters in base64. Returns the size of each
+    /// chunk, and the part of the budget that it holds.
+    async fn chunks_of(length: usize, version: Version, capacity: usize) -> Vec<(usize, usize)> {
+        let method = paths::find("/v3/watch").unwrap().1;
+        let message = json!({ "events": [{ "kv": { "value": "A".repeat(length) } }] });
+        let framed =
+            protobuf_writer::framed(&method.output(), message.to_string().as_bytes()).unwrap();
+
+        let mut frames = Vec::new();
+        for piece in framed.repeat(2).chunks(TABLE_CHUNK_BYTES) {
+            frames.push(Ok::<_, Status>(Frame::data(Bytes::copy_from_slice(piece))));
+        }
+        let response = Response::new(Body::new(StreamBody::new(stream::iter(frames))));
+
+        let budget = ResponseBudget::new(capacity, capacity);
+        let account = budget.account(None);
+        let converted = convert(response, &method, version, &account).await;
+        let mut body = converted.into_body();
+
+        let mut chunks = Vec::new();
+        let mut text = Vec::new();
+        while let Some(frame) = body.frame().await {
+            let chunk = frame.unwrap().into_data().unwrap();
+            chunks.push((chunk.len(), budget.used()));
+            text.extend_from_slice(&chunk);
+        }
+
+        let line = format!("{}\n", json!({ "result": message }));
+        assert!(text == line.repeat(2).as_bytes());
+        chunks
+    }
+
+    #[tokio::test]
+    async fn each_message_of_a_stream_is_one_charged_chunk() {
+        for length in [70_000, 2_000_000] {
+            let chunks = chunks_of(length, Version::HTTP_11, 64 << 20).await;
+
+            assert_eq!(chunks.len(), 2, "{length}");
+            assert!(chunks.iter().all(|(bytes, charged)| charged >= bytes));
+        }
+    }
+
+    #[tokio::test]
+    async fn a_message_that_cannot_be_held_arrives_in_pieces() {
+        for (length, version, capacity) in [
+            (4_000_000, Version::HTTP_11, 1 << 20),
+            (18_000_000, Version::HTTP_11, 256 << 20),
+            (1_000_000, Version::HTTP_2, 256 << 20),
+        ] {
+            let chunks = chunks_of(length, version, capacity).await;
+
+            assert!(chunks.iter().all(|(bytes, _)| *bytes < length), "{length}");
+        }
+    }
+}

@@ -1,4 +1,4 @@
-//! Converts gRPC messages to JSON as their bytes arrive, so that no message is ever held whole.
+//! Converts gRPC messages to JSON as their bytes arrive, so that a message need not be held whole.
 //!
 //! The JSON follows etcd: fields have their Protobuf names, 64-bit integers are strings, bytes are base64, enums are
 //! names, and default values are omitted. The elements of a list must be adjacent in the input.

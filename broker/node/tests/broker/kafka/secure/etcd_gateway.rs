@@ -12,6 +12,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use raftline_proto::access::Permission::Allow;
 use raftline_proto::api;
 use serde_json::{Value, json};
+use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::time::timeout;
 
 /// A client that opens a TLS connection for each request.
@@ -101,6 +102,16 @@ async fn next(stream: &mut Incoming) -> Value {
     serde_json::from_slice(frame.data_ref().unwrap()).unwrap()
 }
 
+/// Parses the next HTTP/1.1 chunk alone, as etcd3gw does. hyper's client does not keep the bounds of chunks.
+async fn next_chunk(stream: &mut (impl AsyncBufRead + Unpin)) -> Value {
+    let mut size = String::new();
+    stream.read_line(&mut size).await.unwrap();
+
+    let mut chunk = vec![0; usize::from_str_radix(size.trim(), 16).unwrap() + "\r\n".len()];
+    stream.read_exact(&mut chunk).await.unwrap();
+    serde_json::from_slice(&chunk).unwrap()
+}
+
 async fn start() -> SecuredBroker {
     let flags = "--etcd=sasl+tls://# --tls-principal-rules=RULE:CN=(A.*)/$1/L";
     let secured = SecuredBroker::start(flags).await;
@@ -173,6 +184,46 @@ async fn a_client_logs_in_and_holds_a_leased_key_over_both_http_versions() {
         let found = ann.post("kv/range", r#"{"key": "Yg=="}"#, 200).await;
         assert!(found["kvs"][0]["value"] == large["value"]);
     }
+    secured.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn each_message_of_a_watch_is_one_chunk() {
+    let secured = start().await;
+    let ann = Caller::with_token(&secured, "ann");
+    ann.post("kv/put", KEY, 200).await;
+
+    let address = std::fs::read_to_string(secured.path("data/etcd.addr")).unwrap();
+    let options = ["ca.pem", "", "http/1.1"];
+    let mut stream = BufReader::new(dial(&secured, address.trim(), options).await.unwrap());
+
+    let create = r#"{"create_request": {"key": "YQ==", "prev_kv": true}}"#;
+    let request = format!(
+        "POST /v3/watch HTTP/1.1\r\nhost: etcd\r\nauthorization: {}\r\ncontent-length: {}\r\n\r\n{create}",
+        secured.bearer("ann"),
+        create.len()
+    );
+    stream.write_all(request.as_bytes()).await.unwrap();
+    stream.flush().await.unwrap();
+
+    let watching = async {
+        let mut head = String::new();
+        while !head.ends_with("\r\n\r\n") {
+            assert_ne!(stream.read_line(&mut head).await.unwrap(), 0, "{head}");
+        }
+        assert_eq!(next_chunk(&mut stream).await["result"]["created"], true);
+
+        for repeats in [17_000, 400_000, 1] {
+            let put = json!({ "key": "YQ==", "value": "abcd".repeat(repeats) });
+            ann.post("kv/put", &put, 200).await;
+
+            let message = next_chunk(&mut stream).await;
+            assert!(message["result"]["events"][0]["kv"]["value"] == put["value"]);
+        }
+    };
+    timeout(TEST_TIMEOUT, Box::pin(watching)).await.unwrap();
+
+    drop(stream);
     secured.stop().await;
 }
 
