@@ -57,6 +57,7 @@ struct BrokerPremises {
     node: NodeId,
     liveness: Liveness,
     is_closed: bool,
+    is_unsteady: bool,
     leader_priority: u32,
 }
 
@@ -231,7 +232,8 @@ impl Balancer {
         let brokers = self.watch.nodes().map(|node| BrokerPremises {
             node,
             liveness: self.watch.liveness(observation, node),
-            is_closed: survey::is_closed(observation, &self.watch, origin, node),
+            is_closed: survey::is_closed(observation, origin, node),
+            is_unsteady: survey::is_unsteady(observation, &self.watch, origin, node),
             leader_priority: leader_priority(observation.image, node),
         });
 

@@ -25,6 +25,8 @@ pub struct Broker {
     pub liveness: Liveness,
     /// Whether the broker must gain no replica and no leadership, for example because it is cordoned.
     pub is_closed: bool,
+    /// Whether the broker was down so recently that it may fail again. Only repairs use it, and only as a last resort.
+    pub is_unsteady: bool,
     /// Whether an earlier plan began to fill the broker, so that this one should finish.
     pub is_filling: bool,
     pub leader_priority: u32,
@@ -45,6 +47,7 @@ impl Broker {
             rack: None,
             liveness: Liveness::Up,
             is_closed: false,
+            is_unsteady: false,
             is_filling: false,
             leader_priority: 100,
             replicas_max: 0,

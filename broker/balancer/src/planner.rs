@@ -21,16 +21,16 @@ pub fn plan(layout: &Layout, task: &Task, settings: &BalancerSettings) -> Plan {
 
     match task {
         Task::Rebalance => {
-            replacement::restore_lost_replicas(&mut draft);
+            draft.repair(replacement::restore_lost_replicas);
             replacement::spread_racks(&mut draft);
-            relief::relieve_brokers(&mut draft);
+            draft.repair(relief::relieve_brokers);
             traffic::even_out(&mut draft);
             fill::fill_underfilled_brokers(&mut draft);
             traffic::report_hot_partitions(&mut draft);
         }
         Task::Repair => {
-            replacement::restore_lost_replicas(&mut draft);
-            relief::relieve_brokers(&mut draft);
+            draft.repair(replacement::restore_lost_replicas);
+            draft.repair(relief::relieve_brokers);
         }
         Task::Add(node) => fill::add(&mut draft, *node),
         Task::Drain(node) => replacement::drain(&mut draft, *node),

@@ -72,6 +72,23 @@ def too_many_down() -> None:
         assert "paused" not in site.health()
 
 
+def restarted_spare() -> None:
+    """With the default report interval, the only spare broker counts as unsteady for five minutes after its restart."""
+    with BalancedSite(3) as site:
+        site.ok("topic create orders -p 4 -r 3")
+        site.ok("cluster balancer --replace-after 10s")
+        spare = site.join()
+
+        lost = site.controller() % 3 + 1
+        site.kill(spare)
+        eventually(lambda: site.balancer()["brokers"][-1]["liveness"] != "up")
+        site.start(spare)
+        site.wait_until_healthy()
+
+        site.kill(lost)
+        eventually(lambda: site.replica_count(spare, "orders"), 4)
+
+
 def new_topic_avoids_full_disk() -> None:
     with SmallDiskSite(4, 256 * MIB) as site:
         site.shorten_periods()

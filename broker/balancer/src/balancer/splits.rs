@@ -19,10 +19,9 @@ pub(super) fn load_split(
         Some(forecast.after.traffic)
     };
 
-    let open_brokers = layout
-        .brokers
-        .iter()
-        .filter(|broker| broker.liveness == Liveness::Up && !broker.is_closed);
+    let open_brokers = layout.brokers.iter().filter(|broker| {
+        broker.liveness == Liveness::Up && !broker.is_closed && !broker.is_unsteady
+    });
     let least_traffic = open_brokers
         .clone()
         .filter_map(|broker| traffic_of(broker.node))

@@ -148,7 +148,8 @@ fn broker(observation: &Observation<'_>, watch: &Watch, origin: Origin, node: No
         node,
         rack: record.and_then(|record| record.rack.clone()),
         liveness: watch.liveness(observation, node),
-        is_closed: is_closed(observation, watch, origin, node),
+        is_closed: is_closed(observation, origin, node),
+        is_unsteady: is_unsteady(observation, watch, origin, node),
         is_filling: false,
         leader_priority: leader_priority(image, node),
         replicas_max: condition.map_or(0, |condition| condition.replicas_max),
@@ -161,25 +162,24 @@ fn broker(observation: &Observation<'_>, watch: &Watch, origin: Origin, node: No
 }
 
 /// Returns whether the broker must gain no replica and no leadership.
-pub(super) fn is_closed(
-    observation: &Observation<'_>,
-    watch: &Watch,
-    origin: Origin,
-    node: NodeId,
-) -> bool {
+pub(super) fn is_closed(observation: &Observation<'_>, origin: Origin, node: NodeId) -> bool {
     let is_unhealthy = observation
         .conditions
         .get(&node)
         .is_some_and(|condition| !condition.is_healthy());
     let is_unsuitable = is_unhealthy || observation.image.balancer.drained.contains(&node);
 
-    let is_avoided = match origin {
-        Origin::Automatic => is_unsuitable || watch.is_unsteady(observation, node),
-        Origin::Request(_) => is_unsuitable,
-        Origin::Command => false,
-    };
+    (is_unsuitable && origin != Origin::Command) || is_cordoned(observation.image, node)
+}
 
-    is_avoided || is_cordoned(observation.image, node)
+/// Returns whether the plan should avoid the broker, because it may be flapping. An operator's plan does not.
+pub(super) fn is_unsteady(
+    observation: &Observation<'_>,
+    watch: &Watch,
+    origin: Origin,
+    node: NodeId,
+) -> bool {
+    origin == Origin::Automatic && watch.is_unsteady(observation, node)
 }
 
 fn mobility(

@@ -39,6 +39,31 @@ fn a_broker_is_replaced_after_15_minutes() {
 }
 
 #[test]
+fn the_only_spare_broker_replaces_a_lost_one_right_after_its_restart() {
+    let mut cluster = Cluster::new(3);
+    cluster.join(4);
+    cluster.alive.remove(&NodeId(3));
+    assert_eq!(cluster.run_minutes(14), []);
+
+    cluster.processes.insert(NodeId(4), 1);
+    cluster.run_minutes(2);
+    assert_eq!(cluster.replicas_on(4), 12);
+}
+
+#[test]
+fn the_restart_of_an_empty_broker_erases_no_measurement() {
+    let mut cluster = Cluster::new(3);
+    cluster.join(4);
+    assert_eq!(cluster.run_minutes(1), []);
+
+    cluster.processes.insert(NodeId(4), 1);
+    assert_eq!(cluster.run_minutes(5), [], "it may be flapping");
+
+    cluster.run_minutes(2);
+    assert_eq!(cluster.replicas_on(4), 9);
+}
+
+#[test]
 fn a_broker_that_flaps_or_that_others_can_reach_keeps_its_replicas() {
     let mut cluster = Cluster::new(5);
     for _ in 0..3 {

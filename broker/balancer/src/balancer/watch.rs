@@ -94,7 +94,10 @@ impl Watch {
                 && earlier != report.process
             {
                 history.interrupted = Some(now);
-                self.restarted = Some(now);
+
+                if self.holders.contains(&node) {
+                    self.restarted = Some(now);
+                }
             }
         }
     }

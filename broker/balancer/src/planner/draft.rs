@@ -16,6 +16,8 @@ pub(super) struct Draft<'a> {
     /// Sorted by node id.
     pub hosts: Vec<Host>,
     pub obstacles: Vec<Obstacle>,
+    /// Whether the current goal is a repair, which may use an unsteady broker.
+    is_repairing: bool,
     placements: Vec<Placement>,
     /// The placement before each change, oldest first.
     undo_log: Vec<(usize, Placement)>,
@@ -41,6 +43,10 @@ impl Host {
     }
 
     pub fn is_open(&self) -> bool {
+        self.is_open_to_repairs() && !self.broker.is_unsteady
+    }
+
+    fn is_open_to_repairs(&self) -> bool {
         self.is_up() && !self.broker.is_closed
     }
 }
@@ -89,6 +95,7 @@ impl<'a> Draft<'a> {
             partitions: &layout.partitions,
             hosts: hosts_of(layout),
             obstacles: Vec::new(),
+            is_repairing: false,
             placements: Vec::with_capacity(layout.partitions.len()),
             undo_log: Vec::new(),
             active_hosts: 1,
@@ -125,6 +132,13 @@ impl<'a> Draft<'a> {
 
         draft.update_means();
         draft
+    }
+
+    /// Pursues a goal that cannot wait until a restarted broker has proved steady.
+    pub fn repair(&mut self, goal: fn(&mut Self)) {
+        self.is_repairing = true;
+        goal(self);
+        self.is_repairing = false;
     }
 
     pub fn update_means(&mut self) {
@@ -237,7 +251,8 @@ impl<'a> Draft<'a> {
     ) -> bool {
         let host = &self.hosts[target];
         let placement = &self.placements[partition];
-        if !host.is_open() || placement.replicas.contains(&target) {
+        let is_open = host.is_open() || (self.is_repairing && host.is_open_to_repairs());
+        if !is_open || placement.replicas.contains(&target) {
             return false;
         }
 
@@ -287,7 +302,7 @@ impl<'a> Draft<'a> {
             && load.memory.has_space(details.memory_bytes, usage_percent)
     }
 
-    /// Returns the best broker for a replica: by rack, then below the usage limit, then not busy, then the least loaded.
+    /// Returns the best broker for a replica: steady, then by rack, then below the usage limit, then not busy, then the least loaded.
     pub fn best_target(
         &self,
         partition: usize,
@@ -300,6 +315,7 @@ impl<'a> Draft<'a> {
             .filter(|target| self.accepts(partition, source, *target, usage_percent))
             .min_by_key(|target| {
                 (
+                    self.hosts[*target].broker.is_unsteady,
                     self.rack_neighbours(partition, source, *target),
                     !self.has_space(partition, *target, self.settings.usage_percent_max),
                     self.traffic(*target) > traffic_max,

@@ -125,6 +125,7 @@ fn target_of(
         .filter(|target| draft.accepts_within_racks(partition, source, *target, usage_percent))
         .min_by_key(|target| {
             (
+                draft.hosts[*target].broker.is_unsteady,
                 permille(resource.usage(draft, *target)),
                 draft.hosts[*target].load.replicas,
             )

@@ -145,6 +145,27 @@ fn no_broker_changes_between_witness_and_full_replica() {
 }
 
 #[test]
+fn an_unsteady_broker_is_the_last_resort_of_a_repair() {
+    let mut lost = layout(&[&[1, 2, 3]], 5);
+    lost.brokers[2].liveness = Liveness::Lost;
+
+    let mut full = layout(&[&[1, 2, 3]], 5);
+    full.partitions[0].disk_bytes = 10 * MEGABYTE;
+    full.brokers[2].disk = Usage {
+        used: 85 * MEGABYTE,
+        limit: 100 * MEGABYTE,
+    };
+
+    for mut layout in [lost, full] {
+        layout.brokers[3].is_unsteady = true;
+        assert_eq!(targets(&layout, Task::Repair), [[1, 2, 5]]);
+
+        layout.brokers[4].is_closed = true;
+        assert_eq!(targets(&layout, Task::Repair), [[1, 2, 4]]);
+    }
+}
+
+#[test]
 fn a_new_broker_gets_exactly_its_share() {
     let mut grown = round_robin(8, 3);
     grown.brokers.push(Broker::new(NodeId(4)));

@@ -32,6 +32,8 @@ pub struct Cluster {
     /// Brokers that all but the controller can reach.
     pub hidden: BTreeSet<NodeId>,
     pub versions: BTreeMap<NodeId, String>,
+    /// The value that changes with each start of a broker.
+    pub processes: BTreeMap<NodeId, u64>,
     pub disks: BTreeMap<NodeId, Usage>,
     /// The bytes read per second, by partition index.
     pub reads: BTreeMap<usize, u64>,
@@ -186,6 +188,7 @@ impl Cluster {
     fn report(&self, node: NodeId) -> LoadReport {
         let mut report = LoadReport {
             version: self.versions.get(&node).cloned().unwrap_or_default(),
+            process: self.processes.get(&node).copied().unwrap_or_default(),
             alive: &self.alive | &self.hidden,
             disk: self.disks.get(&node).copied().unwrap_or_default(),
             ..LoadReport::default()
