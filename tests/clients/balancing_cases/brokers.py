@@ -89,6 +89,18 @@ def restarted_spare() -> None:
         eventually(lambda: site.replica_count(spare, "orders"), 4)
 
 
+def lost_witness() -> None:
+    with BalancedSite(3) as site:
+        writer = create_filled(site, "orders", 1, 2)
+        witness = site.join()
+        site.ok(f"partition move orders/0 --replicas 1,2 --witness {witness} --unpinned")
+        site.shorten_periods()
+
+        site.kill(witness)
+        eventually(lambda: site.placement("orders") == {("orders", 0): {1, 2, 3}} and not site.is_moving())
+        check_records(site, writer)
+
+
 def new_topic_avoids_full_disk() -> None:
     with SmallDiskSite(4, 256 * MIB) as site:
         site.shorten_periods()

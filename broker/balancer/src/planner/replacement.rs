@@ -34,24 +34,52 @@ fn evacuate(draft: &mut Draft<'_>, source: usize, reason: MoveReason, usage_perc
 
     for partition in partitions {
         let details = &draft.partitions[partition];
-        let target = match (reason, details.mobility) {
-            (MoveReason::Operator, _) | (_, Mobility::Free | Mobility::Cooldown) => draft
-                .best_target(partition, Some(source), usage_percent)
-                .ok_or(StuckCause::NoTarget),
+        let replaced = match (reason, details.mobility) {
+            (MoveReason::Operator, _) | (_, Mobility::Free | Mobility::Cooldown) => {
+                replace(draft, partition, source, reason, usage_percent)
+            }
             (_, Mobility::Pinned) => Err(StuckCause::Pinned),
             (_, Mobility::Reassigning) => Err(StuckCause::Reassigning),
             (_, Mobility::Leaderless) => Err(StuckCause::Leaderless),
         };
 
-        match target {
-            Ok(target) => draft.move_replica(partition, source, target, reason),
-            Err(cause) => draft.obstacles.push(Obstacle::StuckReplica {
+        if let Err(cause) = replaced {
+            draft.obstacles.push(Obstacle::StuckReplica {
                 partition: details.name.clone(),
                 node: draft.node(source),
                 cause,
-            }),
+            });
         }
     }
+}
+
+/// Moves one replica off a broker. A broker that once had the partition's records can never be its witness, so a
+/// witness becomes a full replica if only such brokers remain.
+fn replace(
+    draft: &mut Draft<'_>,
+    partition: usize,
+    source: usize,
+    reason: MoveReason,
+    usage_percent: u32,
+) -> Result<(), StuckCause> {
+    let checkpoint = draft.checkpoint();
+    let mut target = draft.best_target(partition, Some(source), usage_percent);
+
+    if target.is_none() && draft.placement(partition).witness == Some(source) {
+        let mut placement = draft.placement(partition).clone();
+        placement.witness = None;
+        draft.change(partition, placement, reason, source);
+
+        target = draft.best_target(partition, Some(source), usage_percent);
+    }
+
+    let Some(target) = target else {
+        draft.roll_back(checkpoint);
+        return Err(StuckCause::NoTarget);
+    };
+
+    draft.move_replica(partition, source, target, reason);
+    Ok(())
 }
 
 pub(super) fn spread_racks(draft: &mut Draft<'_>) {

@@ -145,6 +145,27 @@ fn no_broker_changes_between_witness_and_full_replica() {
 }
 
 #[test]
+fn a_witness_is_replaced_by_a_full_replica_on_a_former_holder() {
+    let mut layout = layout(&[&[1, 2, 3]], 4);
+    layout.partitions[0].witnesses = vec![NodeId(3)];
+    layout.partitions[0].former = vec![NodeId(4)];
+    layout.partitions[0].disk_bytes = MEGABYTE;
+    layout.brokers[2].liveness = Liveness::Lost;
+
+    for task in [Task::Repair, Task::Drain(NodeId(3))] {
+        let plan = run(&layout, task);
+        assert_eq!(plan.moves[0].to, [1, 2, 4].map(NodeId));
+        assert_eq!(plan.moves[0].witness, None);
+        assert_eq!(plan.moves[0].copied_bytes(), MEGABYTE);
+    }
+
+    layout.brokers[3].disk.limit = MEGABYTE;
+    let plan = run(&layout, Task::Repair);
+    assert_eq!((plan.moves.len(), plan.obstacles.len()), (0, 1));
+    assert!(plan.brokers.iter().all(|it| it.before == it.after));
+}
+
+#[test]
 fn an_unsteady_broker_is_the_last_resort_of_a_repair() {
     let mut lost = layout(&[&[1, 2, 3]], 5);
     lost.brokers[2].liveness = Liveness::Lost;
