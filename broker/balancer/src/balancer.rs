@@ -36,7 +36,8 @@ pub struct Balancer {
     /// Whether the requested rebalance needs another plan before it may end.
     is_plan_partial: bool,
     planned: Monotonic,
-    last_move_ended: Monotonic,
+    /// The last time at which a running move changed its state.
+    last_progress: Monotonic,
     /// The metadata version that was last searched for running moves.
     searched: Option<Index>,
     /// The last cancellation that has been applied to the rebalance.
@@ -154,10 +155,11 @@ impl Balancer {
     }
 
     fn follow_moves(&mut self, observation: &Observation<'_>) {
+        let idle = observation.now.monotonic.since(self.last_progress);
         if let Some(rebalance) = &mut self.status.rebalance
-            && rebalance.follow(observation)
+            && rebalance.follow(observation, idle)
         {
-            self.last_move_ended = observation.now.monotonic;
+            self.last_progress = observation.now.monotonic;
         }
 
         // The sizes of inherited moves come from the reports.
@@ -262,7 +264,7 @@ impl Balancer {
                 let has_new_full_broker = !full_brokers(observation).is_subset(&self.full_brokers);
                 has_new_full_broker || age >= observation.intervals(PLAN_LIFETIME_INTERVALS)
             }
-            _ => age >= period && now.since(self.last_move_ended) >= period,
+            _ => age >= period && now.since(self.last_progress) >= period,
         }
     }
 
@@ -330,7 +332,7 @@ impl Balancer {
         if rebalance.moves.len() > partition_count {
             rebalance
                 .moves
-                .retain(|(_, state)| *state == MoveState::Running);
+                .retain(|(_, state)| matches!(state, MoveState::Running | MoveState::Transferring));
         }
         rebalance.moves.extend(
             plan.moves
@@ -358,7 +360,9 @@ impl Balancer {
         if rebalance.state == RebalanceState::Running {
             rebalance.start_moves(observation, actions);
 
-            let has_moves = rebalance.has(MoveState::Waiting) || rebalance.has(MoveState::Running);
+            let has_moves = rebalance.has(MoveState::Waiting)
+                || rebalance.has(MoveState::Running)
+                || rebalance.has(MoveState::Transferring);
             if !has_moves && !self.is_plan_partial {
                 rebalance.state = RebalanceState::Finished;
             }

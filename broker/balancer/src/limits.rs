@@ -24,6 +24,10 @@ pub const REPORT_LIFETIME_INTERVALS: u32 = 3;
 /// The age below which no report is stale.
 pub const REPORT_LIFETIME_MIN: Duration = Duration::from_secs(5);
 
+/// The time without progress after which a requested rebalance stops waiting for new leaders, in addition to the lifetime
+/// of a report. By default, a broker takes over leaderships once it has been healthy for 30 s.
+pub const LEADER_WAIT: Duration = Duration::from_secs(60);
+
 /// The time between ticks while nothing moves.
 pub const IDLE_TICK: Duration = Duration::from_secs(1);
 

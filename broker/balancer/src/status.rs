@@ -67,7 +67,10 @@ pub enum RebalanceState {
 pub enum MoveState {
     Waiting,
     Running,
+    /// The replicas are in place, but the new preferred leader does not lead yet. Only a requested rebalance waits for it.
+    Transferring,
     Done,
-    /// The move was cancelled or rejected, or its partition was deleted or reassigned.
+    /// The move was cancelled or rejected, or its partition was deleted or reassigned. A leader transfer is also dropped
+    /// if its leader does not take over.
     Dropped,
 }

@@ -5,7 +5,7 @@ import concurrent.futures
 from link_cases.sites import eventually, same
 
 from .sites import BalancedSite
-from .traffic import check_records, create_filled
+from .traffic import Writer, check_records, create_filled, repeating
 
 
 def start_slow_rebalance(site: BalancedSite) -> int:
@@ -44,6 +44,24 @@ def previewed_and_cancelled() -> None:
         same(site.json("cluster rebalance --dry-run")["moves"], [])
         eventually(lambda: [len(site.audited(f"{verb}-rebalance")) for verb in ("start", "cancel", "finish")], [2, 1, 1])
         check_records(site, writer)
+
+
+def leader_moves() -> None:
+    with BalancedSite(3) as site:
+        site.ok("cluster balancer off --report-interval 500ms --traffic-min 32KiB")
+        site.ok("topic create orders -p 12 -r 3")
+        busy = [found["partition"] for found in site.partitions("orders") if found["replicas"][0] == 1]
+
+        writer = Writer(site, "orders", busy)
+        with repeating(writer.send, 40):
+            eventually(lambda: site.json("cluster rebalance --dry-run")["moves_total"] >= 2)
+            moves = site.json("cluster rebalance")["rebalance"]["moves"]
+            leaders = {found["partition"]: found["leader"] for found in site.partitions("orders")}
+
+        moves = [move for move in moves if move["topic"] == "orders"]
+        assert moves, "the traffic was even"
+        same([(move["state"], leaders[move["partition"]]) for move in moves], [("done", move["to"][0]) for move in moves])
+        writer.flush()
 
 
 def controller_failover() -> None:

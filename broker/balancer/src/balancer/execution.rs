@@ -1,10 +1,10 @@
 //! Starts a rebalance's moves a few at a time, and follows them in the metadata.
 
 use super::survey::GroupReports;
-use super::watch::Watch;
+use super::watch::{Watch, report_lifetime};
 use crate::action::Action;
 use crate::limits::{
-    COPIES_PER_TICK, MEASURING_INTERVALS, TRANSFERS_PER_TICK, USAGE_PERCENT_ABORT,
+    COPIES_PER_TICK, LEADER_WAIT, MEASURING_INTERVALS, TRANSFERS_PER_TICK, USAGE_PERCENT_ABORT,
     USAGE_PERCENT_CEILING,
 };
 use crate::observation::{Observation, PartitionView};
@@ -12,8 +12,10 @@ use crate::plan::Move;
 use crate::status::{MoveState, Rebalance};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
+use core::time::Duration;
 use raftline_proto::balancer::MoveReason;
 use raftline_proto::ids::NodeId;
+use raftline_shard::controller::broker_configs::preferred_leader;
 
 /// The running copies to one broker.
 #[derive(Clone, Copy, Default)]
@@ -50,12 +52,15 @@ impl Rebalance {
         }
     }
 
-    /// Updates the running moves from the metadata. Returns whether one has ended.
-    pub(super) fn follow(&mut self, observation: &Observation<'_>) -> bool {
-        let mut has_ended = false;
+    /// Updates the running moves from the metadata and the reports. Returns whether one has advanced. `idle` is the time
+    /// since that last happened.
+    pub(super) fn follow(&mut self, observation: &Observation<'_>, idle: Duration) -> bool {
+        let is_overdue = idle >= LEADER_WAIT + report_lifetime(observation);
+        let mut has_advanced = false;
 
         for (running, state) in &mut self.moves {
-            if *state != MoveState::Running {
+            let before = *state;
+            if !matches!(before, MoveState::Running | MoveState::Transferring) {
                 continue;
             }
 
@@ -63,15 +68,23 @@ impl Rebalance {
                 view.current_mark().is_some()
                     && view.assignment_epoch() == running.assignment_epoch + 1
             });
+            let awaits_leader = self.is_requested && running.from.first() != running.to.first();
+            let is_copy = running.targets().next().is_some();
+
             *state = match view {
-                Some(view) if view.record.is_moving() => MoveState::Running,
-                Some(_) => MoveState::Done,
                 None => MoveState::Dropped,
+                Some(view) if view.record.is_moving() => MoveState::Running,
+                Some(view) if !awaits_leader || has_preferred_leader(observation, view) => {
+                    MoveState::Done
+                }
+                Some(_) if before == MoveState::Running || !is_overdue => MoveState::Transferring,
+                Some(_) if is_copy => MoveState::Done,
+                Some(_) => MoveState::Dropped,
             };
-            has_ended |= *state != MoveState::Running;
+            has_advanced |= *state != before;
         }
 
-        has_ended
+        has_advanced
     }
 
     /// Cancels the copies that an operator has cancelled, and those whose target has failed or is nearly full.
@@ -148,6 +161,19 @@ impl Rebalance {
             }
         }
     }
+}
+
+/// Returns whether the partition's preferred leader has reported that it leads.
+fn has_preferred_leader(observation: &Observation<'_>, view: PartitionView<'_>) -> bool {
+    let preferred = preferred_leader(observation.image, view.record);
+    let Some(report) = preferred.and_then(|node| observation.report(node)) else {
+        return false;
+    };
+
+    report
+        .replicas
+        .iter()
+        .any(|load| load.group == view.record.group && load.is_leader)
 }
 
 /// Returns false for a move that replaces a removed broker, because cancelling it would lower the replication factor.

@@ -1,10 +1,11 @@
 mod cluster;
 
 use crate::report::{SlotLoad, Usage};
-use crate::status::{Pause, RebalanceState};
+use crate::status::{MoveState, Pause, RebalanceState};
 use crate::{Action, Balancer};
 use alloc::collections::BTreeMap;
 use alloc::vec;
+use alloc::vec::Vec;
 use cluster::Cluster;
 use raftline_proto::ids::{NodeId, PartitionIndex, TopicId};
 use raftline_shard::types::{ControllerCommand, Pinning, SplitPhase};
@@ -196,6 +197,34 @@ fn a_requested_rebalance_waits_until_a_broker_is_back_or_lost() {
         }
         cluster.run_minutes(minutes);
         assert_eq!(cluster.replicas_on(4), replicas);
+        assert_eq!(cluster.image.balancer.requested_at, None);
+    }
+}
+
+#[test]
+fn a_requested_leader_move_is_done_only_when_the_leader_has_changed() {
+    let states = |cluster: &Cluster| -> Vec<MoveState> {
+        let rebalance = cluster.balancer.status().rebalance.as_ref().unwrap();
+        rebalance.moves.iter().map(|(_, state)| *state).collect()
+    };
+
+    for (hands_over, outcome) in [(true, MoveState::Done), (false, MoveState::Dropped)] {
+        let mut cluster = Cluster::new(3);
+        cluster.reads = (0..12).step_by(3).map(|index| (index, BUSY)).collect();
+        let leaders = cluster.partitions().iter().map(|record| record.replicas[0]);
+        cluster.held_leaders = leaders.enumerate().collect();
+
+        let now = cluster.now.wall.0;
+        cluster.update(|state| state.requested_at = Some(now));
+        cluster.run_minutes(1);
+        assert_eq!(states(&cluster), [MoveState::Transferring; 2]);
+        assert_eq!(cluster.image.balancer.requested_at, Some(now));
+
+        if hands_over {
+            cluster.held_leaders.clear();
+        }
+        cluster.run_minutes(1);
+        assert_eq!(states(&cluster), [outcome; 2]);
         assert_eq!(cluster.image.balancer.requested_at, None);
     }
 }

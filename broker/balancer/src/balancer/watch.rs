@@ -240,7 +240,7 @@ impl Watch {
     }
 }
 
-fn report_lifetime(observation: &Observation<'_>) -> Duration {
+pub(super) fn report_lifetime(observation: &Observation<'_>) -> Duration {
     observation
         .intervals(REPORT_LIFETIME_INTERVALS)
         .max(REPORT_LIFETIME_MIN)

@@ -174,6 +174,7 @@ fn rebalance(rebalance: &Rebalance, request: &api::DescribeRequest) -> api::Reba
     };
     let count = |state| in_state(state).count() as u64;
     let bytes = |state| in_state(state).map(Move::copied_bytes).sum::<u64>();
+    let bytes_done = bytes(MoveState::Transferring) + bytes(MoveState::Done);
 
     let mut moves = Vec::new();
     for (state, name) in LISTED_STATES {
@@ -207,11 +208,11 @@ fn rebalance(rebalance: &Rebalance, request: &api::DescribeRequest) -> api::Reba
         state: state.to_owned(),
         moves_total: rebalance.moves.len() as u64,
         moves_waiting: count(MoveState::Waiting),
-        moves_running: count(MoveState::Running),
+        moves_running: count(MoveState::Running) + count(MoveState::Transferring),
         moves_done: count(MoveState::Done),
         moves_dropped: count(MoveState::Dropped),
-        bytes_total: bytes(MoveState::Waiting) + bytes(MoveState::Running) + bytes(MoveState::Done),
-        bytes_done: bytes(MoveState::Done),
+        bytes_total: bytes(MoveState::Waiting) + bytes(MoveState::Running) + bytes_done,
+        bytes_done,
         moves,
         brokers,
     }
@@ -347,8 +348,9 @@ fn milliseconds(duration: Duration) -> u64 {
 }
 
 /// The states of moves with their codes, in the order of the list.
-const LISTED_STATES: [(MoveState, &str); 4] = [
+const LISTED_STATES: [(MoveState, &str); 5] = [
     (MoveState::Running, "running"),
+    (MoveState::Transferring, "running"),
     (MoveState::Waiting, "waiting"),
     (MoveState::Done, "done"),
     (MoveState::Dropped, "dropped"),

@@ -14,7 +14,8 @@ impl Metrics {
             .rebalance
             .iter()
             .flat_map(|rebalance| &rebalance.moves);
-        let running = moves.filter(|(_, state)| *state == MoveState::Running);
+        let running = moves
+            .filter(|(_, state)| matches!(state, MoveState::Running | MoveState::Transferring));
         found.count("raftline_balancer_moves_running", running.count());
         found.set("raftline_balancer_paused", balancer.is_paused().into());
 

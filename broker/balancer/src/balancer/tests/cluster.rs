@@ -39,6 +39,8 @@ pub struct Cluster {
     pub reads: BTreeMap<usize, u64>,
     pub slots: Option<SlotLoad>,
     pub holds_moves: bool,
+    /// The leaders that do not hand over to the preferred leader, by partition index.
+    pub held_leaders: BTreeMap<usize, NodeId>,
     reports: Reports,
 }
 
@@ -196,11 +198,11 @@ impl Cluster {
 
         for (index, record) in self.partitions().iter().enumerate() {
             let group = record.group;
-            let is_leader = record
+            let preferred = record
                 .replicas
                 .iter()
-                .find(|other| self.alive.contains(other))
-                == Some(&node);
+                .find(|other| self.alive.contains(other));
+            let is_leader = self.held_leaders.get(&index).or(preferred) == Some(&node);
 
             if record.replicas.contains(&node) {
                 report.replicas.push(ReplicaLoad {
