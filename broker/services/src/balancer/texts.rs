@@ -127,9 +127,10 @@ const fn stuck_advice(cause: StuckCause) -> &'static str {
         StuckCause::Reassigning => {
             "the partition is being reassigned. Wait for that move, or cancel it."
         }
+        // The reports may predate an election, so they are no reason to advise an unsafe recovery.
         StuckCause::Leaderless => {
-            "the partition has no leader. Start its brokers. If they are lost for good, see `raftline partition \
-             recover`."
+            "the last load reports showed no leader for the partition. The balancer tries again once it has one. \
+             If this persists, run `raftline explain partition TOPIC/PARTITION`."
         }
     }
 }

@@ -121,6 +121,23 @@ mod tests {
     }
 
     #[test]
+    fn a_report_without_a_leader_is_no_reason_for_an_unsafe_recovery() {
+        let stuck = Obstacle::StuckReplica {
+            partition: <_>::default(),
+            node: NodeId(3),
+            cause: StuckCause::Leaderless,
+        };
+        let status = Status {
+            obstacles: vec![stuck],
+            ..<_>::default()
+        };
+
+        let message = &warnings(&BalancerState::default(), &status)[0].message;
+        assert!(message.contains("last load reports"), "{message}");
+        assert!(!message.contains("recover"), "{message}");
+    }
+
+    #[test]
     fn similar_obstacles_share_a_warning() {
         let stuck = Obstacle::StuckReplica {
             partition: <_>::default(),
