@@ -93,6 +93,7 @@ pub async fn run(common: &GlobalOptions, command: AclCommand) -> anyhow::Result<
     let mut acls = listed.acls;
     match command {
         AclCommand::Create(args) => {
+            check_user(&args.user)?;
             acls = args.acls()?;
             acls.iter().try_for_each(check_wildcard)?;
             admin.alter_acls(&acls, &[]).await?;
@@ -125,6 +126,7 @@ pub async fn run(common: &GlobalOptions, command: AclCommand) -> anyhow::Result<
             resource: (resource_type, resource_name),
             host,
         } => {
+            check_user(&user)?;
             let found = admin
                 .test_acl(
                     &user,
@@ -211,6 +213,17 @@ fn check_wildcard(Acl { pattern, .. }: &Acl) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Rejects a principal of another type, such as `Group:eng`. No client has one, so its ACLs would have no effect.
+fn check_user(principal: &str) -> anyhow::Result<()> {
+    require!(
+        principal.starts_with("User:"),
+        Code::InvalidArgument,
+        "`{principal}` would match no client, because Raftline has no groups or roles of users. Name each user \
+         as NAME or User:NAME. If this is a user's name, write User:{principal}"
+    );
+    Ok(())
+}
+
 const COLUMNS: [&str; 7] = [
     "PERMISSION",
     "PRINCIPAL",
@@ -251,7 +264,15 @@ fn document(acl: &Acl) -> Value {
         .collect()
 }
 
+/// Parses a user's name or a principal. A name may contain colons, so only the common principal types count as types.
+/// Kafka's tools and cluster links can store ACLs of those types, which must be possible to list and to delete.
 fn principal(text: &str) -> Result<String, &'static str> {
+    let prefix = text.split_once(':').map_or("", |(prefix, _)| prefix);
+    if ["group", "role", "user"].contains(&prefix.to_ascii_lowercase().as_str()) && prefix != "User"
+    {
+        return Ok(text.to_owned());
+    }
+
     match text.strip_prefix("User:").unwrap_or(text) {
         "" => Err("expected the name of a user"),
         name => Ok(format!("User:{name}")),
@@ -268,5 +289,31 @@ fn resource(text: &str) -> Result<NamedResource, &'static str> {
         Ok(ResourceType::Cluster) => Ok((ResourceType::Cluster, CLUSTER_NAME.to_owned())),
         Ok(resource_type) if !name.is_empty() => Ok((resource_type, name.to_owned())),
         _ => Err("expected topic:NAME, group:NAME, transactional-id:NAME or cluster"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn another_type_of_principal_never_becomes_a_user() {
+        for text in ["Group:eng", "group:eng", "Role:admin", "user:ann"] {
+            assert_eq!(principal(text).unwrap(), text);
+            assert!(check_user(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_user_name_may_contain_colons() {
+        for (text, expected) in [
+            ("ann", "User:ann"),
+            ("group", "User:group"),
+            ("User:Group:eng", "User:Group:eng"),
+            ("system:serviceaccount:a", "User:system:serviceaccount:a"),
+        ] {
+            assert_eq!(principal(text).unwrap(), expected);
+            assert!(check_user(expected).is_ok(), "{text}");
+        }
     }
 }

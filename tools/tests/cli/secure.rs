@@ -402,6 +402,11 @@ fn check_security_commands(cluster: &SecuredCluster) -> String {
             Prints("deny User:* all"),
         ),
         (ADMIN, "acl create bob read topic:t*", Prints("--prefixed")),
+        (
+            ADMIN,
+            "acl create Group:eng read topic:t",
+            Prints("would match no client"),
+        ),
         (ADMIN, "acl test bob describe topic:t", Snapshot),
         (ADMIN, "acl test bob read topic:t --host 10.1.1.1", Snapshot),
         (
