@@ -576,10 +576,24 @@ fn partitions(sight: &ClusterSnapshot) -> impl Iterator<Item = (TopicPartition, 
 
 /// Reports the leaderless partitions. Partitions with the same set of replicas share one line.
 fn leaderless(sight: &ClusterSnapshot) -> Vec<Finding> {
+    // The brokers' statuses are newer than the metadata, and a leader knows of its election before the others do.
+    let statuses = sight.nodes.values().flatten();
+    let led_groups: BTreeSet<u64> = statuses
+        .flat_map(|status| &status.replicas)
+        .filter(|replica| replica.role == "leader")
+        .map(|replica| replica.group)
+        .collect();
+
+    let mut elected = Vec::new();
     let mut among: BTreeMap<(Vec<u32>, Vec<u32>), Vec<TopicPartition>> = BTreeMap::new();
     for (place, partition) in
         partitions(sight).filter(|(_, partition)| partition.leader_node.is_none())
     {
+        if led_groups.contains(&partition.group) {
+            elected.push(place);
+            continue;
+        }
+
         let mut replicas = partition.replicas.clone();
         replicas.sort_unstable();
         among
@@ -620,7 +634,16 @@ fn leaderless(sight: &ClusterSnapshot) -> Vec<Finding> {
         Finding::new(FindingCode::NoLeader, message).partitions(&places)
     };
 
-    among.into_iter().map(line).collect()
+    let mut findings: Vec<Finding> = among.into_iter().map(line).collect();
+    if !elected.is_empty() {
+        let message = format!(
+            "the new leader of {} has not been announced yet. Run the command again in a few seconds",
+            abbreviate(&elected)
+        );
+        findings.push(Finding::new(FindingCode::NoLeader, message).partitions(&elected));
+    }
+
+    findings
 }
 
 /// Reports the out-of-sync replicas, with one line per node.

@@ -48,7 +48,13 @@ impl Shard {
             return;
         };
 
-        let at = now.monotonic + after;
+        // An operator waits for the leader moves of a requested rebalance.
+        let at = if self.image.balancer.requested_at.is_some() {
+            now.monotonic + after / PREFERRED_CHECKS_PER_WAIT
+        } else {
+            now.monotonic + after
+        };
+
         // A later deadline belongs to other groups that are backing off, and must not delay this one.
         if self.preferred_transfers.due.is_none_or(|due| due > at)
             && self

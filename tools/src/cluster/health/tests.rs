@@ -128,10 +128,22 @@ fn every_kind_of_problem_is_reported() {
     );
     check(
         |sight, _| sight.metadata.topics[0].partitions[0].leader_node = None,
+        "the new leader of t/0 has not been announced yet",
+    );
+    check(
+        |sight, status| {
+            sight.metadata.topics[0].partitions[0].leader_node = None;
+            status.replicas[0].role = "follower".into();
+        },
         "t/0 has no leader",
     );
 
-    let leaderless = |sight: &mut ClusterSnapshot, _: &mut NodeStatus| {
+    let leaderless = |sight: &mut ClusterSnapshot, first: &mut NodeStatus| {
+        for status in sight.nodes.values_mut().flatten().chain([first]) {
+            for replica in &mut status.replicas {
+                replica.role = "follower".into();
+            }
+        }
         for partition in &mut sight.metadata.topics[0].partitions {
             partition.leader_node = None;
         }

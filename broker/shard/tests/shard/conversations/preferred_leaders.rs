@@ -144,6 +144,40 @@ fn pinned_leaders_are_not_rebalanced_until_they_are_unpinned() {
 }
 
 #[test]
+fn leaders_move_within_seconds_during_a_requested_rebalance() {
+    let (mut world, groups) = wide();
+    world.run_for(AFTER * 2);
+
+    let expected = BalancerState::default();
+    let state = BalancerState {
+        requested_at: Some(1),
+        ..expected.clone()
+    };
+    let request = BalancerCommand::Update { expected, state };
+    world
+        .command(ControllerCommand::Balancer(request))
+        .expect("updated");
+
+    let mut replicas = vec![N1, N2, N3];
+    let old_leader = world.leader(groups[0]);
+    replicas.sort_by_key(|node| *node == old_leader);
+    let new_leader = replicas[0];
+    world
+        .command(ControllerCommand::PlacePartition {
+            name: "wide".into(),
+            index: PartitionIndex(0),
+            replicas,
+            witness: None,
+            pinning: Pinning::Unchanged,
+        })
+        .expect("accepted");
+
+    world.run_for(Duration::from_secs(5));
+    assert_eq!(world.leader(groups[0]), new_leader);
+    world.assert_no_alarms();
+}
+
+#[test]
 fn a_flapping_broker_gets_no_leaderships() {
     let (mut world, groups) = wide();
     for _ in 0..4 {
