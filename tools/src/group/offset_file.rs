@@ -1,4 +1,5 @@
-//! Parses the input of `raftline group import`: CSV as Kafka's tool or a spreadsheet writes it, or JSON.
+//! Parses the input of `raftline group import`: CSV as Kafka's tool or a spreadsheet writes it, JSON, or the
+//! table that `kafka-consumer-groups --describe` prints.
 
 use crate::failure::{Code, OrCode as _, fail, failure, require};
 use anyhow::Context as _;
@@ -13,11 +14,13 @@ type Offsets = BTreeMap<TopicPartition, Offset>;
 const COLUMNS: [&str; 3] = ["topic", "partition", "offset"];
 const SEPARATORS: [char; 4] = [',', ';', '\t', '|'];
 
-/// Parses exported offsets as CSV or JSON, and fails if there are none. Errors name the line, or the entry of a JSON
-/// list.
+/// Parses exported offsets as CSV, JSON or a table, and fails if there are none. Errors name the line, or the entry of
+/// a JSON list.
 pub(super) fn parse(text: &str) -> anyhow::Result<Offsets> {
     let offsets = if text.trim_start().starts_with(['[', '{']) {
         parse_json(text)?
+    } else if text.lines().any(|line| table_columns(line).is_some()) {
+        parse_table(text)?
     } else {
         parse_csv(text)?
     };
@@ -53,6 +56,54 @@ fn parse_json(text: &str) -> anyhow::Result<Offsets> {
     }
 
     Ok(offsets)
+}
+
+/// Parses a table whose columns are aligned with spaces. Notices may precede its header.
+fn parse_table(text: &str) -> anyhow::Result<Offsets> {
+    let mut offsets = Offsets::new();
+    let mut header = None;
+    let mut has_groups = false;
+    let mut first_group = None;
+
+    for (number, line) in (1..).zip(text.lines()) {
+        let fields: Vec<&str> = line.split_whitespace().collect();
+        let Some(&first) = fields.first() else {
+            continue;
+        };
+        if let Some(columns) = table_columns(line) {
+            header = Some(columns);
+            has_groups = first.eq_ignore_ascii_case("group");
+            continue;
+        }
+        let Some(columns) = header else {
+            continue;
+        };
+
+        let row = columns.map(|column| fields.get(column).copied().unwrap_or_default());
+        // A dash stands for a partition without a committed offset.
+        if row[2] != "-" {
+            insert(&mut offsets, row).with_context(|| format!("line {number}"))?;
+        }
+
+        let group = *first_group.get_or_insert(first);
+        require!(
+            !has_groups || group == first,
+            Code::InvalidInput,
+            "line {number} belongs to group `{first}`, but earlier lines to `{group}`: describe only one group"
+        );
+    }
+
+    Ok(offsets)
+}
+
+/// Returns the position of each of the required [`COLUMNS`], if the line is the header of a table and not of CSV.
+fn table_columns(line: &str) -> Option<[usize; 3]> {
+    if line.contains(SEPARATORS) || line.trim_start().starts_with('#') {
+        return None;
+    }
+
+    let fields: Vec<&str> = line.split_whitespace().collect();
+    header_columns(&fields)
 }
 
 fn parse_csv(text: &str) -> anyhow::Result<Offsets> {
@@ -211,6 +262,12 @@ mod tests {
             "# saved on Monday, by hand\noff\t0\t4\t\n\noff\t1\t1200\t\n",
             "\"off\", \"0\", \"4\"\n\"off\", \"1\", \"1200\"\n",
             "Note,CURRENT-OFFSET,Topic,Partition\n\"a, b\",4,off,0\n,1200,off,1\n",
+            "\nConsumer group 'g' has no active members.\n\n\
+             GROUP  TOPIC  PARTITION  CURRENT-OFFSET  LOG-END-OFFSET  LAG  CONSUMER-ID  HOST  CLIENT-ID\n\
+             g      off    0          4               9               5    -            -     -\n\
+             g      off    2          -               9               -    c-1          /h    my client\n\
+             g      off    1          1200            1300            100  -            -     -\n",
+            "TOPIC PARTITION CURRENT-OFFSET LOG-END-OFFSET\r\noff 0 4 9\r\noff 1 1200 1300\r\n",
             r#"[{"topic":"off","partition":0,"offset":4},{"topic":"off","partition":"1","offset":"1200"}]"#,
             "{\"topic\":\"off\",\"partition\":0,\"offset\":4}\n{\"topic\":\"off\",\"partition\":1,\"offset\":1200}\n",
         ] {
@@ -242,6 +299,14 @@ mod tests {
             (
                 r#"[{"partition": 0, "offset": 4}]"#,
                 "entry 1: the topic is missing",
+            ),
+            (
+                "GROUP TOPIC PARTITION CURRENT-OFFSET\na off 0 4\nb off 1 5\n",
+                "line 3 belongs to group `b`, but earlier lines to `a`",
+            ),
+            (
+                "GROUP TOPIC PARTITION CURRENT-OFFSET\na off 0\n",
+                "line 2: the offset is missing",
             ),
             ("topic,partition,offset\n", "nothing to import"),
         ] {

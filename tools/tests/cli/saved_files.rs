@@ -216,6 +216,13 @@ fn offsets_are_imported_from_spreadsheets() {
             "topic,partition,offset\noff,0,4\noff,1,0\n".into(),
         ),
         ("semicolons.csv", "off;0;4\noff;1;0\n".into()),
+        (
+            "described.txt",
+            "\nGROUP  TOPIC  PARTITION  CURRENT-OFFSET  LOG-END-OFFSET  LAG\n\
+             old    off    0          4               5               1\n\
+             old    off    1          0               0               0\n"
+                .into(),
+        ),
         ("unicode.txt", utf16("off\t0\t4\r\noff\t1\t0\r\n")),
     ] {
         assert_eq!(import(name, &bytes).ok(), expected, "{name}");
