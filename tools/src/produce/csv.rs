@@ -2,6 +2,7 @@
 //! cells, `column` gives them their types, and `number` reads regional number formats.
 
 mod column;
+mod names;
 mod number;
 mod sheet;
 #[cfg(test)]
@@ -120,16 +121,6 @@ impl CsvArgs {
                 }
             })
     }
-}
-
-/// Finds a name exactly, or else the only one that differs just in case, spaces, hyphens and underscores.
-fn find_name(names: &[&str], wanted: &str) -> Option<usize> {
-    let folded = |name: &str| name.to_lowercase().replace([' ', '-', '_'], "");
-
-    names.iter().position(|name| *name == wanted).or_else(|| {
-        let mut similar = (0..names.len()).filter(|index| folded(names[*index]) == folded(wanted));
-        similar.next().filter(|_| similar.next().is_none())
-    })
 }
 
 fn parse_separator(text: &str) -> Result<u8, &'static str> {

@@ -1,8 +1,9 @@
 //! Chooses each column's type, from the schema or else from its cells, and converts the cells to JSON.
 
+use super::CsvArgs;
+use super::names::NameIndex;
 use super::number::{self, DecimalMark};
 use super::sheet::{Row, Sheet};
-use super::{CsvArgs, find_name};
 use crate::output::note;
 use anyhow::{Context as _, bail, ensure};
 use jiff::civil::{Date, DateTime, Time};
@@ -10,6 +11,7 @@ use jiff::{SignedDuration, Timestamp};
 use raftline_codec::{Field, FieldKind};
 use serde_json::json;
 use serde_json::value::RawValue;
+use std::collections::HashSet;
 
 pub(super) struct Column {
     pub(super) heading: String,
@@ -28,14 +30,16 @@ impl Column {
         fields: Option<&[Field]>,
         args: &CsvArgs,
     ) -> anyhow::Result<Vec<Self>> {
-        let indexes = |names: &[String]| -> anyhow::Result<Vec<usize>> {
+        let indexes = |names: &[String]| -> anyhow::Result<HashSet<usize>> {
             names.iter().map(|name| sheet.find(name)).collect()
         };
         let skipped = indexes(&args.skip_column)?;
         let texts = indexes(&args.text_column)?;
 
         let fields = fields.unwrap_or_default();
-        let names: Vec<&str> = fields.iter().map(|field| field.name.as_str()).collect();
+        let names: Vec<String> = fields.iter().map(|field| field.name.clone()).collect();
+        let field_index = NameIndex::new(&names);
+        let mut used_names = HashSet::new();
         let mut columns: Vec<Self> = Vec::new();
 
         for (index, heading) in sheet.headings.iter().enumerate() {
@@ -43,7 +47,7 @@ impl Column {
                 continue;
             }
 
-            let field = find_name(&names, heading).map(|found| &fields[found]);
+            let field = field_index.find(heading).map(|found| &fields[found]);
             ensure!(
                 field.is_some() || fields.is_empty(),
                 "the schema has no field for column `{heading}`: rename it to one of {}, or add --skip-column",
@@ -52,7 +56,7 @@ impl Column {
 
             let name = field.map_or(heading, |field| &field.name);
             ensure!(
-                columns.iter().all(|other| other.name != *name),
+                used_names.insert(name),
                 "two columns match the field `{name}`: add --skip-column"
             );
 

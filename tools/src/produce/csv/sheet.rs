@@ -1,6 +1,7 @@
 //! Decodes a CSV file, and splits it into a header and rows that match it.
 
-use super::{CsvArgs, find_name};
+use super::CsvArgs;
+use super::names::NameIndex;
 use crate::output::note;
 use anyhow::{Context as _, bail, ensure};
 use csv::{ReaderBuilder, StringRecord};
@@ -15,6 +16,7 @@ pub(super) struct Sheet {
     pub(super) headings: Vec<String>,
     /// Each has a cell for every heading.
     pub(super) rows: Vec<Row>,
+    names: NameIndex,
 }
 
 pub(super) struct Row {
@@ -80,6 +82,7 @@ impl Sheet {
 
         Ok(Self {
             separator,
+            names: NameIndex::new(&headings),
             headings,
             rows,
         })
@@ -87,11 +90,10 @@ impl Sheet {
 
     /// Returns the index of the column that a flag names.
     pub(super) fn find(&self, name: &str) -> anyhow::Result<usize> {
-        let names: Vec<&str> = self.headings.iter().map(String::as_str).collect();
-        find_name(&names, name).with_context(|| {
+        self.names.find(name).with_context(|| {
             format!(
                 "there is no column `{name}`: choose one of {}",
-                names.join(", ")
+                self.headings.join(", ")
             )
         })
     }

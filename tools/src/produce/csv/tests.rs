@@ -104,3 +104,18 @@ fn flags_settle_what_cannot_be_detected() {
         [r#"{"a":"да","b":1234,"c":"5"}"#]
     );
 }
+
+/// Comparing each column with the earlier ones would take minutes.
+#[test]
+fn a_file_may_have_very_many_columns() {
+    let names: Vec<String> = (0..100_000).map(|index| format!("c{index}")).collect();
+    let file = format!("{}\n{}", names.join(","), vec!["x"; names.len()].join(","));
+    let args = CsvArgs {
+        skip_column: (0..5000).map(|index| format!("C_{index}")).collect(),
+        ..CsvArgs::default()
+    };
+
+    let values = values(&args, file.as_bytes());
+    assert!(values[0].starts_with(r#"{"c5000":"x","c5001":"x","#));
+    assert_eq!(values[0].matches(':').count(), 95_000);
+}
