@@ -20,8 +20,7 @@ use sheet::{Row, Sheet};
 
 #[derive(Clone, Debug, Default, Args)]
 pub(super) struct CsvArgs {
-    /// Read CSV with a header, and send each row as a JSON object, or encoded with --schema. If a row is invalid,
-    /// nothing is sent.
+    /// Read CSV, and send each row as a JSON object, or encoded with --schema. If a row is invalid, nothing is sent.
     #[arg(long, conflicts_with_all = ["json", "binary", "template", "delimiter", "key_separator", "tombstone"])]
     pub(super) csv: bool,
     /// With --csv: the column that holds the record's key.
@@ -33,6 +32,9 @@ pub(super) struct CsvArgs {
     /// With --csv: leave this column out of the value. May be repeated.
     #[arg(long, value_name = "NAME", requires = "csv")]
     skip_column: Vec<String>,
+    /// With --csv: the column names of a file without a header. With --header-line, they replace that line.
+    #[arg(long, value_name = "NAME,...", requires = "csv", value_delimiter = ',')]
+    columns: Vec<String>,
     /// With --csv: the line with the column names. Earlier lines are skipped [default: the first].
     #[arg(long, value_name = "LINE", requires = "csv")]
     header_line: Option<u64>,

@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 
 pub(super) struct Sheet {
     pub(super) separator: u8,
-    /// A column without a heading has no values.
+    /// A column without a heading is left out.
     pub(super) headings: Vec<String>,
     /// Each has a cell for every heading.
     pub(super) rows: Vec<Row>,
@@ -22,6 +22,17 @@ pub(super) struct Sheet {
 pub(super) struct Row {
     pub(super) line: u64,
     pub(super) cells: StringRecord,
+}
+
+/// The column names, from a line or from `--columns`.
+struct Header {
+    names: Vec<String>,
+    /// The source of the names, for messages.
+    origin: String,
+    /// The number of unnamed columns at the start, where pandas and R write the row labels.
+    first_named: usize,
+    /// True if a space follows each separator.
+    is_padded: bool,
 }
 
 impl Sheet {
@@ -49,25 +60,24 @@ impl Sheet {
         let separator = args
             .separator
             .or(declared)
-            .unwrap_or_else(|| detect_separator(text));
+            .unwrap_or_else(|| detect_separator(text, args.columns.len()));
         let mut rows = split(text, separator, line)?;
-        ensure!(
-            !rows.is_empty(),
-            "the input is empty: expected a line of column names"
-        );
 
-        let header = rows.remove(0);
-        let headings = headings(&header)?;
-        let is_padded = header.cells.len() > 1
-            && header
-                .cells
-                .iter()
-                .skip(1)
-                .all(|cell| cell.starts_with(' '));
+        let header = Header::take(&mut rows, args)?;
         for row in &mut rows {
-            row.check(&headings, header.line)?;
-            if is_padded {
+            row.check(&header)?;
+            if header.is_padded {
                 row.cells.trim();
+            }
+        }
+
+        for index in 0..header.first_named {
+            if rows.iter().any(|row| !row.cells[index].trim().is_empty()) {
+                note(&format!(
+                    "note: column {} has no name, and is left out. To send it, name all columns with --columns, and \
+                     add --header-line {line}",
+                    index + 1
+                ));
             }
         }
 
@@ -82,8 +92,8 @@ impl Sheet {
 
         Ok(Self {
             separator,
-            names: NameIndex::new(&headings),
-            headings,
+            names: NameIndex::new(&header.names),
+            headings: header.names,
             rows,
         })
     }
@@ -99,60 +109,111 @@ impl Sheet {
     }
 }
 
+impl Header {
+    /// Removes the header from the rows, if the file has one.
+    fn take(rows: &mut Vec<Row>, args: &CsvArgs) -> anyhow::Result<Self> {
+        if args.columns.is_empty() {
+            ensure!(
+                !rows.is_empty(),
+                "the input is empty: expected a line of column names"
+            );
+            return Self::of_row(&rows.remove(0));
+        }
+
+        if args.header_line.is_some() && !rows.is_empty() {
+            rows.remove(0);
+        }
+        Self::of_flag(&args.columns)
+    }
+
+    fn of_row(row: &Row) -> anyhow::Result<Self> {
+        let line = row.line;
+        let mut names: Vec<String> = row
+            .cells
+            .iter()
+            .map(|cell| cell.trim().to_owned())
+            .collect();
+        while names.last().is_some_and(String::is_empty) {
+            names.pop();
+        }
+
+        if let Some(name) = repeated_name(&names) {
+            bail!(
+                "line {line} names the column `{name}` twice: rename one, or set --header-line or --columns"
+            );
+        }
+        if let Some(name) = names.iter().find(|name| name.parse::<f64>().is_ok()) {
+            note(&format!(
+                "warning: line {line} is read as the column names, although `{name}` looks like data. If the file \
+                 has no header, add --columns"
+            ));
+        }
+
+        Ok(Self {
+            origin: format!("line {line}"),
+            first_named: names.iter().take_while(|name| name.is_empty()).count(),
+            is_padded: row.cells.len() > 1
+                && row.cells.iter().skip(1).all(|cell| cell.starts_with(' ')),
+            names,
+        })
+    }
+
+    fn of_flag(columns: &[String]) -> anyhow::Result<Self> {
+        let names: Vec<String> = columns.iter().map(|name| name.trim().to_owned()).collect();
+        ensure!(
+            !names.iter().any(String::is_empty),
+            "--columns has an empty name: name every column, and leave one out with --skip-column"
+        );
+        if let Some(name) = repeated_name(&names) {
+            bail!("--columns names the column `{name}` twice: rename one");
+        }
+
+        Ok(Self {
+            names,
+            origin: "--columns".to_owned(),
+            first_named: 0,
+            is_padded: false,
+        })
+    }
+}
+
 impl Row {
-    fn check(&self, headings: &[String], header_line: u64) -> anyhow::Result<()> {
+    fn check(&self, header: &Header) -> anyhow::Result<()> {
         let line = self.line;
-        if let Some(missing) = headings.get(self.cells.len()) {
+        let names = &header.names;
+        if let Some(missing) = names.get(self.cells.len()) {
             bail!("line {line}, column `{missing}`: the row ends before this column");
         }
 
-        for (index, cell) in self.cells.iter().enumerate() {
+        for (index, cell) in self.cells.iter().enumerate().skip(header.first_named) {
             ensure!(
-                cell.trim().is_empty() || headings.get(index).is_some_and(|name| !name.is_empty()),
-                "line {line}, column {}: `{cell:.80}` has no column name in line {header_line}. Put quotes around \
-                 cells that contain the separator, or set --header-line or --separator",
-                index + 1
+                cell.trim().is_empty() || names.get(index).is_some_and(|name| !name.is_empty()),
+                "line {line}, column {}: `{cell:.80}` has no column name in {}. Put quotes around cells that contain \
+                 the separator, or set --header-line, --columns or --separator",
+                index + 1,
+                header.origin
             );
         }
 
-        let is_header = headings.len() > 1
-            && headings
+        let is_header = names.len() > 1
+            && names
                 .iter()
                 .zip(&self.cells)
                 .all(|(name, cell)| name == cell.trim_start_matches('\u{feff}').trim());
         ensure!(
             !is_header,
-            "line {line} repeats the column names: remove it"
+            "line {line} repeats the column names of {}: remove it, or set --header-line",
+            header.origin
         );
         Ok(())
     }
 }
 
-fn headings(header: &Row) -> anyhow::Result<Vec<String>> {
-    let line = header.line;
-    let mut names: Vec<String> = header
-        .cells
-        .iter()
-        .map(|cell| cell.trim().to_owned())
-        .collect();
-    while names.last().is_some_and(String::is_empty) {
-        names.pop();
-    }
-
+fn repeated_name(names: &[String]) -> Option<&String> {
     let mut seen = BTreeSet::new();
-    for name in names.iter().filter(|name| !name.is_empty()) {
-        ensure!(
-            seen.insert(name),
-            "line {line} names the column `{name}` twice: rename one, or set --header-line"
-        );
-    }
-
-    if let Some(name) = names.iter().find(|name| name.parse::<f64>().is_ok()) {
-        note(&format!(
-            "warning: line {line} is read as the column names, although `{name}` looks like data"
-        ));
-    }
-    Ok(names)
+    names
+        .iter()
+        .find(|name| !name.is_empty() && !seen.insert(*name))
 }
 
 fn decode<'a>(bytes: &'a [u8], chosen: Option<&'static Encoding>) -> anyhow::Result<Cow<'a, str>> {
@@ -195,8 +256,8 @@ fn is_western(bytes: &[u8]) -> bool {
 }
 
 /// Returns the most frequent separator outside quotes, in the first line that has any. A tie goes to the one that is
-/// rarer in names.
-fn detect_separator(text: &str) -> u8 {
+/// rarer in names. A separator that gives `column_count` cells wins, because a row of data may have many decimal commas.
+fn detect_separator(text: &str, column_count: usize) -> u8 {
     const CANDIDATES: [u8; 4] = *b"|,;\t";
 
     let unquoted = text.split('"').step_by(2).flat_map(str::bytes);
@@ -208,7 +269,10 @@ fn detect_separator(text: &str) -> u8 {
     CANDIDATES
         .into_iter()
         .filter(|candidate| found.contains(candidate))
-        .max_by_key(|candidate| memchr::memchr_iter(*candidate, &found).count())
+        .max_by_key(|candidate| {
+            let count = memchr::memchr_iter(*candidate, &found).count();
+            (count + 1 == column_count, count)
+        })
         .unwrap_or(b',')
 }
 

@@ -119,3 +119,67 @@ fn a_file_may_have_very_many_columns() {
     assert!(values[0].starts_with(r#"{"c5000":"x","c5001":"x","#));
     assert_eq!(values[0].matches(':').count(), 95_000);
 }
+
+fn with_columns(names: &str) -> CsvArgs {
+    CsvArgs {
+        columns: names.split(',').map(str::to_owned).collect(),
+        ..CsvArgs::default()
+    }
+}
+
+#[test]
+fn a_flag_names_the_columns_of_a_file_without_a_header() {
+    assert_eq!(
+        values(&with_columns("name,item"), b"ann,tea\nbob,milk\n"),
+        [
+            r#"{"name":"ann","item":"tea"}"#,
+            r#"{"name":"bob","item":"milk"}"#
+        ]
+    );
+    assert_eq!(
+        values(&with_columns("a,b"), b"1,5;2,5\n"),
+        [r#"{"a":1.5,"b":2.5}"#]
+    );
+
+    for (names, file, start) in [
+        (
+            "a,b",
+            "1,2,3",
+            "line 1, column 3: `3` has no column name in --columns",
+        ),
+        ("a,b,c", "1,2", "line 1, column `c`: the row ends"),
+        (
+            "a,b",
+            "a,b\n1,2",
+            "line 1 repeats the column names of --columns",
+        ),
+        ("a,a", "1,2", "--columns names the column `a` twice"),
+        ("a,", "1,2", "--columns has an empty name"),
+    ] {
+        let error = with_columns(names)
+            .convert(file.as_bytes(), None)
+            .unwrap_err();
+        assert!(error.to_string().starts_with(start), "{start}: {error:#}");
+    }
+}
+
+#[test]
+fn unnamed_row_labels_are_left_out_unless_a_flag_names_them() {
+    for file in [
+        ",id,name\n0,1,Anna\n",
+        ",,id,name\n0,x,1,Anna\n",
+        "\"\",\"id\",\"name\"\n\"1\",1,\"Anna\"\n",
+    ] {
+        assert_eq!(
+            values(&CsvArgs::default(), file.as_bytes()),
+            [r#"{"id":1,"name":"Anna"}"#]
+        );
+    }
+
+    let args = CsvArgs {
+        header_line: Some(1),
+        ..with_columns("row,id")
+    };
+    assert_eq!(values(&args, b",id\n0,1\n"), [r#"{"row":0,"id":1}"#]);
+    assert!(CsvArgs::default().convert(b"a,,c\n1,2,3\n", None).is_err());
+}
