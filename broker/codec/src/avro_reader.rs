@@ -4,7 +4,8 @@
 use crate::decimal;
 use crate::json::Output;
 use crate::limits::{AVRO_DEPTH_MAX, with_stack};
-use crate::time::{TimePositions, TimeUnit};
+use crate::marks::{Mark, Marks};
+use crate::time::TimeType;
 use anyhow::{Context as _, bail, ensure};
 use raftline_schemas::avro::LogicalType;
 use raftline_schemas::avro::graph::{AvroGraph, Type, TypeId};
@@ -25,23 +26,23 @@ struct Reader<'a> {
     schema: &'a AvroGraph,
     rest: &'a [u8],
     output: Output,
-    times: TimePositions,
+    marks: Marks,
 }
 
 pub(crate) fn read(
     schema: &AvroGraph,
     data: &[u8],
     style: Style,
-) -> anyhow::Result<(Vec<u8>, TimePositions)> {
+) -> anyhow::Result<(Vec<u8>, Marks)> {
     let mut reader = Reader {
         schema,
         rest: data,
         style,
         output: Output::for_record(data),
-        times: Vec::new(),
+        marks: Marks::new(),
     };
     reader.value(schema.root(), 0)?;
-    Ok((reader.output.bytes, reader.times))
+    Ok((reader.output.bytes, reader.marks))
 }
 
 impl<'a> Reader<'a> {
@@ -141,9 +142,9 @@ impl<'a> Reader<'a> {
     }
 
     fn integer(&mut self, logical: Option<LogicalType>) -> anyhow::Result<()> {
-        if let Some(unit) = logical.and_then(TimeUnit::of_avro) {
-            let position = u32::try_from(self.output.bytes.len())?;
-            self.times.push((position, unit));
+        if let Some(kind) = logical.and_then(TimeType::of_avro) {
+            self.marks
+                .push(self.output.bytes.len(), Mark::Count(kind))?;
         }
 
         let number = self.number()?;

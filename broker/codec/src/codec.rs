@@ -4,6 +4,7 @@
 use crate::avro_reader::Style;
 use crate::fields::{self, Field};
 use crate::limits::{PROTOBUF_DEPTH_MAX, PROTOBUF_FIELD_VISITS_MAX, with_stack};
+use crate::marks::Marks;
 use crate::protobuf_reader::{self, Message};
 use crate::template::Template;
 use crate::{CodecError, Decoded, Format, avro_reader, avro_writer, json, protobuf_cost};
@@ -254,15 +255,15 @@ impl Codec {
 
     fn read<'a>(&self, bytes: &'a [u8]) -> anyhow::Result<Decoded<'a>> {
         let (_, data) = framing::split(bytes).unwrap_or_default();
-        let (text, protobuf, times) = match &self.kind {
-            Kind::Json(_) => (json::compact(json::checked(data)?), None, Vec::new()),
+        let (text, protobuf, marks) = match &self.kind {
+            Kind::Json(_) => (json::compact(json::checked(data)?), None, Marks::new()),
             Kind::Avro(schema) => {
-                let (text, times) = avro_reader::read(schema, data, Style::Readable)?;
-                (String::from_utf8(text)?.into(), None, times)
+                let (text, marks) = avro_reader::read(schema, data, Style::Readable)?;
+                (String::from_utf8(text)?.into(), None, marks)
             }
             Kind::Protobuf(file, width) => {
                 let message = Message::new(file, data)?.bounded(*width);
-                (message.text()?.into(), Some(message), Vec::new())
+                (message.text()?.into(), Some(message), Marks::new())
             }
         };
 
@@ -270,7 +271,7 @@ impl Codec {
             schema_id: Some(self.id),
             message: protobuf.as_ref().map(|it| it.kind.full_name().to_owned()),
             protobuf,
-            times,
+            marks,
             ..Decoded::new(bytes, text, Format::Schema)
         })
     }

@@ -1,6 +1,7 @@
 //! Lists a schema's top-level fields with their types, so that untyped input such as CSV can be converted.
 
 use crate::limits::TEMPLATE_DEPTH_MAX;
+use crate::time::TimeType;
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor};
 use raftline_schemas::avro::LogicalType;
 use raftline_schemas::avro::graph::{AvroGraph, Type, TypeId};
@@ -15,21 +16,19 @@ pub struct Field {
     pub is_nullable: bool,
 }
 
-/// The type of a [`Field`]. The times hold the length of their unit in nanoseconds.
+/// The type of a [`Field`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FieldKind {
     Text,
     Boolean,
     Integer,
     Number,
-    /// Days since 1970.
-    Date,
-    /// Units since midnight.
-    Time(u32),
-    /// Units since 1970 in UTC.
-    Timestamp(u32),
-    /// Units since 1970, without a time zone.
-    LocalTimestamp(u32),
+    /// A date or time that is stored as a number.
+    Time(TimeType),
+    /// A date that is written as `2026-11-22`.
+    DateText,
+    /// A timestamp that is written in the form of RFC 3339.
+    TimestampText,
     /// A record, list or map.
     Nested,
 }
@@ -69,7 +68,7 @@ pub(crate) fn json(root: &Value) -> Vec<Field> {
 
 fn avro_kind(schema: &AvroGraph, id: TypeId) -> Option<FieldKind> {
     if let Some(logical) = schema.logical_type(id) {
-        return Some(logical_kind(logical));
+        return logical_kind(logical);
     }
 
     let is_null = |id: TypeId| *schema.get(id) == Type::Null;
@@ -87,20 +86,12 @@ fn avro_kind(schema: &AvroGraph, id: TypeId) -> Option<FieldKind> {
     })
 }
 
-const fn logical_kind(logical: LogicalType) -> FieldKind {
+fn logical_kind(logical: LogicalType) -> Option<FieldKind> {
     match logical {
-        LogicalType::Decimal { .. } | LogicalType::BigDecimal => FieldKind::Number,
-        LogicalType::Uuid => FieldKind::Text,
-        LogicalType::Date => FieldKind::Date,
-        LogicalType::TimeMillis => FieldKind::Time(1_000_000),
-        LogicalType::TimeMicros => FieldKind::Time(1000),
-        LogicalType::TimestampMillis => FieldKind::Timestamp(1_000_000),
-        LogicalType::TimestampMicros => FieldKind::Timestamp(1000),
-        LogicalType::TimestampNanos => FieldKind::Timestamp(1),
-        LogicalType::LocalTimestampMillis => FieldKind::LocalTimestamp(1_000_000),
-        LogicalType::LocalTimestampMicros => FieldKind::LocalTimestamp(1000),
-        LogicalType::LocalTimestampNanos => FieldKind::LocalTimestamp(1),
-        LogicalType::Duration => FieldKind::Nested,
+        LogicalType::Decimal { .. } | LogicalType::BigDecimal => Some(FieldKind::Number),
+        LogicalType::Uuid => Some(FieldKind::Text),
+        LogicalType::Duration => Some(FieldKind::Nested),
+        time => TimeType::of_avro(time).map(FieldKind::Time),
     }
 }
 
@@ -108,9 +99,11 @@ fn protobuf_kind(field: &FieldDescriptor) -> Option<FieldKind> {
     Some(match field.kind() {
         _ if field.is_list() || field.is_map() => FieldKind::Nested,
         Kind::Message(inner) => match inner.full_name().strip_prefix("google.protobuf.") {
-            Some("Timestamp" | "Duration" | "FieldMask" | "StringValue" | "BytesValue") => {
-                FieldKind::Text
-            }
+            Some("Timestamp") => FieldKind::TimestampText,
+            Some("Duration" | "FieldMask" | "StringValue" | "BytesValue") => FieldKind::Text,
+            Some("BoolValue") => FieldKind::Boolean,
+            Some("Int32Value" | "Int64Value" | "UInt32Value" | "UInt64Value") => FieldKind::Integer,
+            Some("FloatValue" | "DoubleValue") => FieldKind::Number,
             None | Some("Struct" | "ListValue" | "Any" | "Empty") => FieldKind::Nested,
             Some(_) => return None,
         },
@@ -127,8 +120,11 @@ fn json_field(root: &Value, name: &str, schema: &Value) -> Field {
         .filter_map(|key| schema[key].as_array())
         .flatten();
     let mut types = Vec::new();
+    let mut formats = Vec::new();
     for choice in choices.chain([schema]) {
-        match &resolve(root, choice)["type"] {
+        let choice = resolve(root, choice);
+        formats.extend(choice["format"].as_str());
+        match &choice["type"] {
             Value::Array(names) => types.extend(names.iter().filter_map(Value::as_str)),
             single => types.extend(single.as_str()),
         }
@@ -137,6 +133,8 @@ fn json_field(root: &Value, name: &str, schema: &Value) -> Field {
     let is_nullable = types.contains(&"null");
     types.retain(|name| *name != "null");
     let kind = match types[..] {
+        ["string"] if formats == ["date"] => Some(FieldKind::DateText),
+        ["string"] if formats == ["date-time"] => Some(FieldKind::TimestampText),
         ["string"] => Some(FieldKind::Text),
         ["boolean"] => Some(FieldKind::Boolean),
         ["integer"] => Some(FieldKind::Integer),

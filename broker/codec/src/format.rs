@@ -1,8 +1,8 @@
 //! Converts a key, value or header between bytes and displayed text.
 
 use crate::limits::DISPLAY_BYTES_MAX;
+use crate::marks::Marks;
 use crate::protobuf_reader::Message;
-use crate::time::{TimePositions, TimeUnit};
 use crate::{CodecError, Codecs, json, schema_id};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use std::borrow::Cow;
@@ -44,7 +44,7 @@ pub struct Decoded<'a> {
     /// The reason why the chosen format or the schema was not used.
     pub error: Option<CodecError>,
     pub(crate) protobuf: Option<Message<'a>>,
-    pub(crate) times: TimePositions,
+    pub(crate) marks: Marks,
 }
 
 /// Decodes bytes for display. If they do not fit the format, the result is text or hex, with an error.
@@ -89,20 +89,14 @@ impl<'a> Decoded<'a> {
             message: None,
             error: None,
             protobuf: None,
-            times: Vec::new(),
+            marks: Marks::new(),
         }
     }
 
-    /// Returns the unit of `number`, if it is a slice of this text and the schema declares it a time.
-    pub(crate) fn time_unit(&self, number: &str) -> Option<TimeUnit> {
-        let position = number
-            .as_ptr()
-            .addr()
-            .checked_sub(self.text.as_ptr().addr())?;
-        let found = self
-            .times
-            .binary_search_by_key(&position, |(start, _)| *start as usize);
-        found.ok().map(|index| self.times[index].1)
+    /// Returns the byte position at which `slice` starts, if it is a slice of this text.
+    pub(crate) fn position_of(&self, slice: &str) -> Option<usize> {
+        let position = slice.as_ptr().addr().checked_sub(self.text.as_ptr().addr());
+        position.filter(|position| *position < self.text.len())
     }
 
     /// Returns true if the text is valid, compact JSON.

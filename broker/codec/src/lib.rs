@@ -1,5 +1,6 @@
-//! Decodes, encodes, exports and filters records for the CLI and the console. It does no I/O: the caller fetches the
-//! schemas. Records, schemas and filters are untrusted, so the work, memory and stack for each are bounded.
+//! Decodes, encodes, exports and filters records for the CLI and the console. The caller fetches the schemas, and the
+//! only I/O is to read the system's time zones. Records, schemas and filters are untrusted, so the work, memory and stack
+//! for each are bounded.
 //!
 //! Suggested reading order: [`Record`], [`decode`], [`Codec`], [`Line`], [`Search`], [`Filter`].
 #![forbid(unsafe_code)]
@@ -15,6 +16,7 @@ mod internal;
 mod json;
 mod limits;
 mod line;
+mod marks;
 mod protobuf_cost;
 mod protobuf_reader;
 mod record;
@@ -32,6 +34,7 @@ pub use line::Line;
 pub use raftline_schemas::{Language, Reference};
 pub use record::{DecodedRecord, Record};
 pub use search::Search;
+pub use time::{TimeError, TimeType, parse_date, parse_zone, rfc3339};
 
 /// The reason why something cannot be decoded, encoded or matched.
 #[derive(Debug, thiserror::Error)]

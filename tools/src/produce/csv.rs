@@ -1,5 +1,6 @@
 //! `raftline produce --csv`: converts each row of a file to a record's key and value. `sheet` splits the file into
-//! cells, `column` gives them their types, and `number` reads regional number formats.
+//! cells, `column` gives them their types, `number` reads regional number formats, and `warnings` reports cells that
+//! may have been misread.
 
 mod column;
 mod names;
@@ -7,6 +8,7 @@ mod number;
 mod sheet;
 #[cfg(test)]
 mod tests;
+mod warnings;
 
 use crate::schema::codec::Codec;
 use anyhow::{Context as _, ensure};
@@ -14,6 +16,7 @@ use bytes::Bytes;
 use clap::Args;
 use column::Column;
 use encoding_rs::Encoding;
+use jiff::tz::TimeZone;
 use number::DecimalMark;
 use serde_json::json;
 use sheet::{Row, Sheet};
@@ -47,9 +50,12 @@ pub(super) struct CsvArgs {
     /// With --csv: the encoding, such as windows-1251 or shift_jis [default: UTF-8, UTF-16 or windows-1252].
     #[arg(long, value_name = "NAME", requires = "csv", value_parser = parse_encoding)]
     encoding: Option<&'static Encoding>,
-    /// With --csv: the format of the cells of Avro date fields, such as %d.%m.%Y [default: %Y-%m-%d].
+    /// With --csv: the format of the cells of date fields, such as %d.%m.%Y [default: %Y-%m-%d].
     #[arg(long, value_name = "FORMAT", requires_all = ["csv", "schema"])]
     date_format: Option<String>,
+    /// With --csv: the zone of timestamps that have no offset, such as UTC, +01:00 or Europe/Berlin.
+    #[arg(long, value_name = "ZONE", requires_all = ["csv", "schema"], value_parser = parse_zone, allow_hyphen_values = true)]
+    time_zone: Option<TimeZone>,
 }
 
 /// A converted row.
@@ -136,4 +142,9 @@ fn parse_separator(text: &str) -> Result<u8, &'static str> {
 fn parse_encoding(name: &str) -> Result<&'static Encoding, &'static str> {
     Encoding::for_label_no_replacement(name.as_bytes())
         .ok_or("expected an encoding such as utf-8, windows-1250, macintosh, gbk or shift_jis")
+}
+
+fn parse_zone(name: &str) -> Result<TimeZone, &'static str> {
+    raftline_codec::parse_zone(name)
+        .ok_or("expected UTC, an offset such as +01:00, or a name from the system's tzdata such as Europe/Berlin")
 }

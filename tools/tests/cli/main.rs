@@ -13,6 +13,7 @@ mod common;
 mod compacted;
 mod console_redrive;
 mod damaged;
+mod decoding;
 mod demo;
 mod deployment;
 mod dev;

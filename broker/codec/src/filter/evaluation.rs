@@ -4,7 +4,8 @@ use super::{Node, Operator};
 use crate::decimal::Decimal;
 use crate::format::guess;
 use crate::limits::Budget;
-use crate::time::TimeUnit;
+use crate::marks::Mark;
+use crate::time::{MILLISECOND, Scale, TimeType};
 use crate::{CodecError, Decoded, DecodedRecord, Format, json};
 use std::borrow::Cow;
 use std::cmp::Ordering;
@@ -186,28 +187,40 @@ impl<'a> Evaluation<'a> {
         }
     }
 
-    /// Compares a time with text such as `2026-01-01`, in either order. A number in quotes remains a number.
-    fn compare_times(&self, left: &Value<'a>, right: &Value<'a>) -> Option<Ordering> {
-        let compare = |time: &Value<'a>, written: &Value<'a>| -> Option<Ordering> {
-            let text = written.text()?;
-            let (unit, count) = self.time(time)?;
-            unit.compare(count, text)
-                .filter(|_| written.number().is_none())
-        };
+    /// Compares a time with another time, or with text such as `2026-01-01`. A number in quotes remains a number.
+    fn compare_times(&self, left: &Value<'_>, right: &Value<'_>) -> Option<Ordering> {
+        let left_time = self.time(left);
+        let right_time = self.time(right);
+        let (scale, _) = left_time.or(right_time)?;
 
-        compare(left, right).or_else(|| compare(right, left).map(Ordering::reverse))
+        let nanos = |value: &Value<'_>, time: Option<(Scale, i128)>| match time {
+            Some((own_scale, nanos)) if own_scale == scale => Some(nanos),
+            None if value.number().is_none() => scale.parse(value.text()?),
+            _ => None,
+        };
+        Some(nanos(left, left_time)?.cmp(&nanos(right, right_time)?))
     }
 
-    fn time(&self, value: &Value<'a>) -> Option<(TimeUnit, i64)> {
-        match *value {
-            Value::Timestamp(millis) => Some((TimeUnit::Millis, millis)),
-            Value::Number(number) => {
-                let mut parts = self.parts.iter().flatten();
-                let unit = parts.find_map(|part| part.time_unit(number))?;
-                Some((unit, number.parse().ok()?))
-            }
+    /// Returns the scale and the nanoseconds of a value whose type is a time.
+    fn time(&self, value: &Value<'_>) -> Option<(Scale, i128)> {
+        match value {
+            Value::Timestamp(millis) => Some(TimeType::Timestamp(MILLISECOND).time(*millis)),
+            Value::Number(number) => match self.mark(number)? {
+                Mark::Count(kind) => Some(kind.time(number.parse().ok()?)),
+            },
             _ => None,
         }
+    }
+
+    fn mark(&self, slice: &str) -> Option<Mark> {
+        let (part, position) = self.locate(slice)?;
+        part.marks.value(position)
+    }
+
+    /// Returns the key or value whose text contains this slice, and the slice's position in that text.
+    fn locate(&self, slice: &str) -> Option<(&'a Decoded<'a>, usize)> {
+        let mut parts = self.parts.into_iter().flatten();
+        parts.find_map(|part| Some((part, part.position_of(slice)?)))
     }
 
     fn index(&mut self, container: &'a Node, index: &'a Node) -> Option<Value<'a>> {

@@ -1,14 +1,13 @@
 //! Chooses each column's type, from the schema or else from its cells, and converts the cells to JSON.
 
-use super::CsvArgs;
 use super::names::NameIndex;
 use super::number::{self, DecimalMark};
 use super::sheet::{Row, Sheet};
+use super::{CsvArgs, warnings};
 use crate::output::note;
-use anyhow::{Context as _, bail, ensure};
-use jiff::civil::{Date, DateTime, Time};
-use jiff::{SignedDuration, Timestamp};
-use raftline_codec::{Field, FieldKind};
+use anyhow::{Context as _, anyhow, bail, ensure};
+use jiff::civil::Date;
+use raftline_codec::{Field, FieldKind, TimeError, TimeType, parse_date, rfc3339};
 use serde_json::json;
 use serde_json::value::RawValue;
 use std::collections::HashSet;
@@ -17,10 +16,21 @@ pub(super) struct Column {
     pub(super) heading: String,
     /// The name of the field in the record.
     pub(super) name: String,
-    index: usize,
-    kind: FieldKind,
+    pub(super) index: usize,
+    pub(super) kind: FieldKind,
+    pub(super) source: KindSource,
     is_nullable: bool,
-    mark: Option<DecimalMark>,
+    /// True if the schema allows null, so that a cell may spell it as databases do.
+    reads_null_words: bool,
+    pub(super) mark: Option<DecimalMark>,
+}
+
+/// The source of a column's type.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum KindSource {
+    Flag,
+    Schema,
+    Cells,
 }
 
 impl Column {
@@ -60,18 +70,31 @@ impl Column {
                 "two columns match the field `{name}`: add --skip-column"
             );
 
-            let stated = texts
-                .contains(&index)
-                .then_some(FieldKind::Text)
-                .or_else(|| field?.kind);
-            columns.push(Self {
+            let is_text = texts.contains(&index);
+            let reads_null_words = !is_text && field.is_some_and(|field| field.is_nullable);
+            let (kind, source) = match field.and_then(|field| field.kind) {
+                _ if is_text => (FieldKind::Text, KindSource::Flag),
+                Some(kind) => (kind, KindSource::Schema),
+                None => (
+                    infer_kind(sheet, index, reads_null_words),
+                    KindSource::Cells,
+                ),
+            };
+
+            let column = Self {
                 heading: heading.clone(),
                 name: name.clone(),
                 index,
-                kind: stated.unwrap_or_else(|| infer_kind(sheet, index)),
+                kind,
+                source,
                 is_nullable: field.is_none_or(|field| field.is_nullable),
+                reads_null_words,
                 mark: args.decimal_mark.or_else(|| infer_mark(sheet, index)),
-            });
+            };
+            if let Some(warning) = warnings::of_column(&column, sheet, args) {
+                note(&warning);
+            }
+            columns.push(column);
         }
 
         Ok(columns)
@@ -82,16 +105,20 @@ impl Column {
         let is_text = self.kind == FieldKind::Text;
         let cell = &row.cells[self.index];
         let cell = if is_text { cell } else { cell.trim() };
-        if cell.is_empty() && (self.is_nullable || !is_text) {
-            return Ok(self.is_nullable.then(|| "null".to_owned()));
+        if self.is_null(cell) {
+            return Ok(Some("null".to_owned()));
+        }
+        if cell.is_empty() && !is_text {
+            return Ok(None);
         }
 
         let expected = |what: &str| format!("expected {what}, found `{cell:.80}`");
+        let zone = args.time_zone.as_ref();
         Ok(Some(match self.kind {
             FieldKind::Text => json!(cell).to_string(),
             FieldKind::Boolean => match cell.to_ascii_lowercase().as_str() {
-                "true" | "1" => "true".to_owned(),
-                "false" | "0" => "false".to_owned(),
+                "true" | "t" | "yes" | "y" | "on" | "1" => "true".to_owned(),
+                "false" | "f" | "no" | "n" | "off" | "0" => "false".to_owned(),
                 _ => bail!(expected("TRUE or FALSE")),
             },
             FieldKind::Number => number::json(cell, self.mark)?,
@@ -104,41 +131,17 @@ impl Column {
                 ensure!(is_whole, expected("a whole number with all its digits"));
                 whole.to_owned()
             }
-            FieldKind::Date => {
-                // %Y alone would read 01-02-24 as a day in the year 1.
-                let format = args.date_format.as_deref().unwrap_or("%Y-%m-%d");
-                let date = Date::strptime(format, cell)
-                    .ok()
-                    .filter(|date| date.year() >= 100 || cell.contains("000"));
-                let date = date
-                    .with_context(|| expected(&format!("a date in the --date-format {format}")))?;
-                (date.duration_since(EPOCH.date()).as_hours() / 24).to_string()
-            }
-            FieldKind::Time(unit) => {
-                let time = cell.parse::<Time>().ok().filter(|_| cell.contains(':'));
-                in_units(
-                    time.with_context(|| expected("a time such as 08:30:00"))?
-                        .duration_since(Time::midnight()),
-                    unit,
-                )?
-            }
-            FieldKind::Timestamp(unit) => {
-                let time = cell.parse::<Timestamp>().ok();
-                in_units(
-                    time.with_context(|| {
-                        expected("a time with its offset, such as 2026-11-22T08:30+01:00")
-                    })?
-                    .as_duration(),
-                    unit,
-                )?
-            }
-            FieldKind::LocalTimestamp(unit) => {
-                let time = cell.parse::<DateTime>().ok();
-                in_units(
-                    time.with_context(|| expected("a time such as 2026-11-22 08:30"))?
-                        .duration_since(EPOCH),
-                    unit,
-                )?
+            FieldKind::Time(TimeType::Date) => TimeType::Date
+                .count(&iso_date(cell, args)?, None)?
+                .to_string(),
+            FieldKind::Time(kind) => kind
+                .count(cell, zone)
+                .map_err(|error| time_error(cell, error))?
+                .to_string(),
+            FieldKind::DateText => json!(iso_date(cell, args)?).to_string(),
+            FieldKind::TimestampText => {
+                let time = rfc3339(cell, zone).map_err(|error| time_error(cell, error))?;
+                json!(time).to_string()
             }
             FieldKind::Nested => {
                 let value = serde_json::from_str::<&RawValue>(cell).ok();
@@ -148,6 +151,44 @@ impl Column {
                     .to_owned()
             }
         }))
+    }
+
+    /// Returns true if the cell stands for null. In a text column, `NULL` could be a real value, so it stays text.
+    pub(super) fn is_null(&self, cell: &str) -> bool {
+        if cell.is_empty() {
+            return self.is_nullable;
+        }
+
+        let is_word = cell == NULL_ESCAPE
+            || (self.kind != FieldKind::Text && cell.eq_ignore_ascii_case(NULL_WORD));
+        self.reads_null_words && is_word
+    }
+}
+
+/// Rewrites a date as `2026-11-22`.
+fn iso_date(cell: &str, args: &CsvArgs) -> anyhow::Result<String> {
+    // %Y alone would read 01-02-24 as a day in the year 1.
+    let format = args.date_format.as_deref().unwrap_or("%Y-%m-%d");
+    let mut date = Date::strptime(format, cell)
+        .ok()
+        .filter(|date| date.year() >= 100 || cell.contains("000"));
+    if date.is_none() && args.date_format.is_none() {
+        date = parse_date(cell).ok();
+    }
+
+    let date = date.with_context(|| {
+        format!("expected a date in the --date-format {format}, found `{cell:.80}`")
+    })?;
+    Ok(date.to_string())
+}
+
+fn time_error(cell: &str, error: TimeError) -> anyhow::Error {
+    if error == TimeError::NoOffset {
+        anyhow!(
+            "`{cell:.80}` has no offset: add --time-zone with the file's zone, such as UTC or Europe/Berlin"
+        )
+    } else {
+        anyhow!("cannot read `{cell:.80}`: {error}")
     }
 }
 
@@ -160,19 +201,21 @@ fn cells(sheet: &Sheet, index: usize) -> impl Iterator<Item = &str> {
         .filter(|cell| !cell.is_empty())
 }
 
-fn infer_kind(sheet: &Sheet, index: usize) -> FieldKind {
-    if cells(sheet, index)
-        .all(|cell| cell.eq_ignore_ascii_case("true") || cell.eq_ignore_ascii_case("false"))
+fn infer_kind(sheet: &Sheet, index: usize, reads_null_words: bool) -> FieldKind {
+    let is_value = |cell: &str| !(cell.is_empty() || (reads_null_words && cell == NULL_ESCAPE));
+    let values = || cells(sheet, index).filter(|cell| is_value(cell));
+
+    if values().all(|cell| cell.eq_ignore_ascii_case("true") || cell.eq_ignore_ascii_case("false"))
     {
         return FieldKind::Boolean;
     }
-    if !cells(sheet, index).any(|cell| number::is_quantity(cell) && !number::is_only_groups(cell)) {
+    if !values().any(|cell| number::is_quantity(cell) && !number::is_only_groups(cell)) {
         return FieldKind::Text;
     }
 
     let exception = sheet.rows.iter().find(|row| {
         let cell = row.cells[index].trim();
-        !cell.is_empty() && !number::is_quantity(cell)
+        is_value(cell) && !number::is_quantity(cell)
     });
     let Some(row) = exception else {
         return FieldKind::Number;
@@ -196,13 +239,7 @@ fn infer_mark(sheet: &Sheet, index: usize) -> Option<DecimalMark> {
     })
 }
 
-fn in_units(time: SignedDuration, unit_nanos: u32) -> anyhow::Result<String> {
-    let unit = i128::from(unit_nanos);
-    ensure!(
-        time.as_nanos() % unit == 0,
-        "the seconds have more decimal places than the schema stores"
-    );
-    Ok((time.as_nanos() / unit).to_string())
-}
-
-const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
+/// The null of MySQL's and PostgreSQL's exports.
+pub(super) const NULL_ESCAPE: &str = r"\N";
+/// The null of SQL Server's exports, and of database shells.
+pub(super) const NULL_WORD: &str = "NULL";

@@ -92,7 +92,7 @@ pub(super) fn is_only_groups(cell: &str) -> bool {
     cell.parse::<f64>().is_err() && cell.matches('.').count() != 1 && cell.matches(',').count() != 1
 }
 
-fn is_digits(text: &str) -> bool {
+pub(super) fn is_digits(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit())
 }
 

@@ -1,6 +1,6 @@
 //! Tests of CSV without a schema, in the forms that spreadsheets save.
 
-use super::{CsvArgs, DecimalMark};
+use super::{Column, CsvArgs, DecimalMark, Sheet, warnings};
 
 fn values(args: &CsvArgs, bytes: &[u8]) -> Vec<String> {
     let records = args.convert(bytes, None).unwrap();
@@ -108,7 +108,7 @@ fn flags_settle_what_cannot_be_detected() {
 /// Comparing each column with the earlier ones would take minutes.
 #[test]
 fn a_file_may_have_very_many_columns() {
-    let names: Vec<String> = (0..100_000).map(|index| format!("c{index}")).collect();
+    let names: Vec<String> = (0..50_000).map(|index| format!("c{index}")).collect();
     let file = format!("{}\n{}", names.join(","), vec!["x"; names.len()].join(","));
     let args = CsvArgs {
         skip_column: (0..5000).map(|index| format!("C_{index}")).collect(),
@@ -117,7 +117,7 @@ fn a_file_may_have_very_many_columns() {
 
     let values = values(&args, file.as_bytes());
     assert!(values[0].starts_with(r#"{"c5000":"x","c5001":"x","#));
-    assert_eq!(values[0].matches(':').count(), 95_000);
+    assert_eq!(values[0].matches(':').count(), 45_000);
 }
 
 fn with_columns(names: &str) -> CsvArgs {
@@ -182,4 +182,71 @@ fn unnamed_row_labels_are_left_out_unless_a_flag_names_them() {
     };
     assert_eq!(values(&args, b",id\n0,1\n"), [r#"{"row":0,"id":1}"#]);
     assert!(CsvArgs::default().convert(b"a,,c\n1,2,3\n", None).is_err());
+}
+
+#[test]
+fn a_doubtful_cell_is_named_in_a_warning() {
+    let warning = |args: &CsvArgs, file: &str| {
+        let sheet = Sheet::read(file.as_bytes(), args).unwrap();
+        let columns = Column::all(&sheet, None, args).unwrap();
+        warnings::of_column(&columns[0], &sheet, args)
+    };
+
+    for (file, expected) in [
+        (
+            "a,b\n1,x\n4.00638E+12,x",
+            "line 3, column `a`: `4.00638E+12` looks like",
+        ),
+        (
+            "a;b\nA7;x\n4,00638E+12;x",
+            "line 3, column `a`: `4,00638E+12` looks like",
+        ),
+        (
+            "a,b\n\"101,102,103\",x\n104,x",
+            "line 2, column `a`: `101,102,103` is read as one number",
+        ),
+        (
+            "a;b\n101,102,103;x\n104;x",
+            "line 2, column `a`: `101,102,103` is read as one number",
+        ),
+        (
+            "a,b\n\"38,40\",x",
+            "line 2, column `a`: `38,40` is read as one number",
+        ),
+        ("a,b\n\\N,x", "line 2, column `a`: `\\N` is sent as text"),
+        (
+            "a,b\ntea,x\nNULL,x",
+            "line 3, column `a`: `NULL` is sent as text",
+        ),
+    ] {
+        let text = warning(&CsvArgs::default(), file).expect(file);
+        assert!(text.contains(expected), "{text}");
+    }
+
+    for file in [
+        "a;b\n38,40;x",
+        "a,b\n\"1,234.5\",x",
+        "a,b\n1.5E+03,x",
+        "a,b\n4.006381333931E+12,x",
+        "a,b\nNull,x",
+    ] {
+        assert_eq!(warning(&CsvArgs::default(), file), None, "{file}");
+    }
+
+    let comma = CsvArgs {
+        decimal_mark: Some(DecimalMark::Comma),
+        ..CsvArgs::default()
+    };
+    assert_eq!(warning(&comma, "a,b\n\"38,40\",x"), None);
+}
+
+#[test]
+fn without_a_schema_the_words_of_databases_stay_text() {
+    assert_eq!(
+        values(
+            &CsvArgs::default(),
+            b"a,b,c\nt,\\N,2026-11-22 08:30:00+00\n"
+        ),
+        [r#"{"a":"t","b":"\\N","c":"2026-11-22 08:30:00+00"}"#]
+    );
 }

@@ -1,0 +1,112 @@
+//! Tests that records keep their meaning when they are read from other tools' files, displayed and searched.
+
+use crate::common::Broker;
+use serde_json::{Value, json};
+
+const AVRO: &str = r#"{"type":"record","name":"Payment","fields":[{"name":"id","type":"long"},
+    {"name":"at","type":["null",{"type":"long","logicalType":"timestamp-millis"}],"default":null},
+    {"name":"paid","type":["null","boolean"],"default":null},
+    {"name":"note","type":["null","string"],"default":null}]}"#;
+const PROTOBUF: &str = r#"syntax = "proto3";
+    import "google/protobuf/timestamp.proto";
+    import "google/protobuf/wrappers.proto";
+    message Payment {
+        int64 id = 1; google.protobuf.Timestamp at = 2; google.protobuf.BoolValue paid = 3; optional string note = 4;
+    }"#;
+const JSON_SCHEMA: &str = r#"{"properties":{"id":{"type":"integer"},"at":{"type":["null","string"],"format":"date-time"},
+    "paid":{"type":["null","boolean"]},"note":{"type":["null","string"]}}}"#;
+
+fn words(line: &str) -> Vec<&str> {
+    line.split(' ').collect()
+}
+
+/// Runs a command that must succeed, and returns its stdout and stderr.
+fn run(broker: &Broker, command: &str, input: &str) -> [String; 2] {
+    let output = broker.run(&words(command), input.as_bytes());
+    assert!(output.status.success(), "{command}: {output:?}");
+    [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).unwrap())
+}
+
+/// Registers a schema, and creates a topic of the same name. The name's extension gives the schema's type.
+fn create(broker: &Broker, name: &str, schema: &str) {
+    let file = broker.data().join(name);
+    std::fs::write(&file, schema).unwrap();
+    broker.ok(&["schema", "register", name, file.to_str().unwrap()], b"");
+    broker.ok(&["topic", "create", name, "-p", "1"], b"");
+}
+
+fn decoded(broker: &Broker, topic: &str) -> Vec<Value> {
+    let [lines, _] = run(broker, &format!("consume {topic} --until-end --schema"), "");
+    lines.lines().map(|line| line.parse().unwrap()).collect()
+}
+
+#[test]
+fn a_database_export_is_read_with_every_kind_of_schema() {
+    let broker = Broker::start();
+    let export = "id,at,paid,note\n1,2026-11-22 08:30:00+00,t,\\N\n2,NULL,f,t\n";
+    let local = "id,at,paid,note\n1,2026-11-22 03:30:00,Y,\n";
+    let millis = 1_795_336_200_000_i64;
+    let time = "2026-11-22T08:30:00Z";
+
+    for (name, schema, first, second) in [
+        (
+            "p.avsc",
+            AVRO,
+            json!({ "id": 1, "at": millis, "paid": true, "note": null }),
+            json!({ "id": 2, "at": null, "paid": false, "note": "t" }),
+        ),
+        (
+            "p.proto",
+            PROTOBUF,
+            json!({ "id": "1", "at": time, "paid": true }),
+            json!({ "id": "2", "paid": false, "note": "t" }),
+        ),
+        (
+            "p.json",
+            JSON_SCHEMA,
+            json!({ "id": 1, "at": time, "paid": true, "note": null }),
+            json!({ "id": 2, "at": null, "paid": false, "note": "t" }),
+        ),
+    ] {
+        create(&broker, name, schema);
+        let produce = format!("produce {name} --csv --schema {name}");
+        let [_, warnings] = run(&broker, &produce, export);
+        assert!(!warnings.contains("column"), "{warnings}");
+
+        let message = broker.failure(&words(&produce), local.as_bytes(), "invalid_input");
+        assert!(
+            message.contains("line 2, column `at`") && message.contains("--time-zone"),
+            "{message}"
+        );
+        run(&broker, &format!("{produce} --time-zone -05:00"), local);
+
+        assert_eq!(decoded(&broker, name), [first.clone(), second, first]);
+    }
+}
+
+#[test]
+fn files_without_a_schema_are_sent_whole_and_doubts_name_their_column() {
+    let broker = Broker::start();
+    run(&broker, "topic create t -p 1", "");
+    run(
+        &broker,
+        "produce t --csv --columns name,item",
+        "ann,tea\nbob,milk\n",
+    );
+
+    let file = ",ean,sizes\n0,4.00638E+12,\"38,40\"\n";
+    let [_, warnings] = run(&broker, "produce t --csv", file);
+    for part in ["column 1 has no name", "column `ean`", "column `sizes`"] {
+        assert!(warnings.contains(part), "{warnings}");
+    }
+
+    let [stored, _] = run(&broker, "consume t --until-end", "");
+    assert_eq!(
+        stored.lines().collect::<Vec<_>>(),
+        [
+            r#"{"name":"ann","item":"tea"}"#,
+            r#"{"name":"bob","item":"milk"}"#,
+            r#"{"ean":4.00638E+12,"sizes":38.40}"#
+        ]
+    );
+}
