@@ -1,6 +1,8 @@
-//! Converts Avro data to JSON text in one pass. Bytes become a string with one character per byte, a decimal becomes a
-//! number in quotes, and a union value has no type name. Dates and times stay numbers.
+//! Converts Avro data to JSON text in one pass. Bytes become a string with one character per byte, and a decimal becomes
+//! a number in quotes. Dates and times stay numbers. A union's value names its branch only if the writer would otherwise
+//! choose another one. A value that is invalid for its type is shown as it is stored, so that it hides no other field.
 
+use crate::avro_writer::{BranchCheck, branch_name};
 use crate::decimal;
 use crate::json::Output;
 use crate::limits::{AVRO_DEPTH_MAX, with_stack};
@@ -9,7 +11,6 @@ use crate::time::TimeType;
 use anyhow::{Context as _, bail, ensure};
 use raftline_schemas::avro::LogicalType;
 use raftline_schemas::avro::graph::{AvroGraph, Type, TypeId};
-use std::io::Write as _;
 
 pub(crate) const DURATION_FIELDS: [&str; 3] = ["months", "days", "milliseconds"];
 
@@ -27,6 +28,7 @@ struct Reader<'a> {
     rest: &'a [u8],
     output: Output,
     marks: Marks,
+    branch_check: BranchCheck<'a>,
 }
 
 pub(crate) fn read(
@@ -34,18 +36,32 @@ pub(crate) fn read(
     data: &[u8],
     style: Style,
 ) -> anyhow::Result<(Vec<u8>, Marks)> {
-    let mut reader = Reader {
-        schema,
-        rest: data,
-        style,
-        output: Output::for_record(data),
-        marks: Marks::new(),
-    };
+    let mut reader = Reader::new(schema, data, style);
     reader.value(schema.root(), 0)?;
     Ok((reader.output.bytes, reader.marks))
 }
 
+/// Reads data that holds exactly one value of this type.
+pub(crate) fn read_exact(schema: &AvroGraph, id: TypeId, data: &[u8]) -> anyhow::Result<String> {
+    let mut reader = Reader::new(schema, data, Style::Readable);
+    reader.value(id, 0)?;
+
+    ensure!(reader.rest.is_empty(), "the Avro data has too many bytes");
+    Ok(String::from_utf8(reader.output.bytes)?)
+}
+
 impl<'a> Reader<'a> {
+    fn new(schema: &'a AvroGraph, data: &'a [u8], style: Style) -> Self {
+        Self {
+            schema,
+            rest: data,
+            style,
+            output: Output::for_record(data),
+            marks: Marks::new(),
+            branch_check: BranchCheck::new(schema, data.len()),
+        }
+    }
+
     fn value(&mut self, id: TypeId, depth: usize) -> anyhow::Result<()> {
         ensure!(
             depth <= AVRO_DEPTH_MAX,
@@ -54,42 +70,65 @@ impl<'a> Reader<'a> {
 
         with_stack(|| match self.schema.get(id) {
             Type::Array(items) => {
-                self.put("[")?;
+                self.output.put("[")?;
                 self.blocks(|reader| reader.value(*items, depth + 1))?;
-                self.close("]")
+                self.output.close("]")
             }
             Type::Map(values) => {
-                self.put("{")?;
+                self.output.put("{")?;
                 self.blocks(|reader| {
-                    reader.scalar(&Type::String, None)?;
-                    reader.put(":")?;
+                    let key = reader.sized()?;
+                    reader.output.name(str::from_utf8(key)?)?;
                     reader.value(*values, depth + 1)
                 })?;
-                self.close("}")
+                self.output.close("}")
             }
             Type::Record { fields, .. } => {
-                self.put("{")?;
+                self.output.put("{")?;
                 for field in fields {
-                    self.json(&field.name)?;
-                    self.put(":")?;
+                    self.output.name(&field.name)?;
                     self.value(field.of, depth + 1)?;
-                    self.put(",")?;
+                    self.output.put(",")?;
                 }
-                self.close("}")
+                self.output.close("}")
             }
-            Type::Union(variants) => self
-                .choice(variants)
-                .and_then(|variant| self.value(*variant, depth + 1)),
+            Type::Union(variants) => self.union_value(variants, depth),
             scalar => self.scalar(scalar, self.schema.logical_type(id)),
         })
+    }
+
+    fn union_value(&mut self, variants: &[TypeId], depth: usize) -> anyhow::Result<()> {
+        let index = self.index(variants.len())?;
+        let start = self.output.bytes.len();
+        self.value(variants[index], depth + 1)?;
+
+        let end = self.output.bytes.len();
+        if !self
+            .branch_check
+            .needs_name(&self.output.bytes[start..], variants, index)
+        {
+            return Ok(());
+        }
+
+        // The name is appended, and then moved in front of the value.
+        self.output.put("{")?;
+        self.output
+            .name(branch_name(self.schema, variants[index]))?;
+        let length = self.output.bytes.len() - end;
+        self.output.budget.spend((end - start) / 8)?;
+        self.output.bytes[start..].rotate_right(length);
+
+        self.marks.insert_branch(start, length)?;
+        self.output.put("}")
     }
 
     fn scalar(&mut self, underlying: &Type, logical: Option<LogicalType>) -> anyhow::Result<()> {
         let start = self.rest;
         let bytes = match underlying {
-            Type::Null => return self.put("null"),
+            Type::Null => return self.output.put("null"),
             Type::Enum { symbols, .. } => {
-                return self.choice(symbols).and_then(|symbol| self.json(symbol));
+                let index = self.index(symbols.len())?;
+                return self.output.json(&symbols[index]);
             }
             Type::Boolean => self.take(1)?,
             Type::Float => self.take(4)?,
@@ -99,45 +138,49 @@ impl<'a> Reader<'a> {
             // `int` and `long` remain.
             _ => return self.integer(logical),
         };
+        let encoded = &start[..start.len() - self.rest.len()];
 
         match (underlying, logical) {
             (Type::Boolean, _) if bytes[0] > 1 => bail!("a boolean is neither 0 nor 1"),
-            (Type::Boolean, _) => self.json(bytes == [1]),
-            (Type::Float, _) => self.float(f32::from_le_bytes(bytes.try_into()?).into()),
-            (Type::Double, _) => self.float(f64::from_le_bytes(bytes.try_into()?)),
+            (Type::Boolean, _) => self.output.json(bytes == [1]),
+            (Type::Float, _) => self
+                .output
+                .float(f32::from_le_bytes(bytes.try_into()?).into()),
+            (Type::Double, _) => self.output.float(f64::from_le_bytes(bytes.try_into()?)),
             (_, Some(LogicalType::Duration | LogicalType::BigDecimal))
                 if self.style == Style::ByteLists =>
             {
-                self.json(&start[..start.len() - self.rest.len()])
+                self.output.json(encoded)
             }
-            (Type::String, Some(LogicalType::Uuid)) => self.json(
-                uuid::Uuid::try_parse_ascii(bytes)
-                    .ok()
-                    .context("a UUID is malformed")?
-                    .to_string(),
-            ),
-            (Type::String, _) => self.json(str::from_utf8(bytes)?),
-            (_, Some(LogicalType::Uuid)) => {
-                self.json(uuid::Uuid::from_bytes(bytes.try_into()?).to_string())
+            (Type::String, _) => self.string(bytes, logical),
+            (_, Some(LogicalType::Uuid)) if bytes.len() == 16 => self
+                .output
+                .json(uuid::Uuid::from_bytes(bytes.try_into()?).to_string()),
+            (_, Some(LogicalType::Decimal { scale, .. })) => {
+                self.decimal(bytes, scale.try_into()?, bytes)
             }
-            (_, Some(LogicalType::Decimal { scale, .. })) => self.decimal(bytes, scale.try_into()?),
             (_, Some(LogicalType::BigDecimal)) => {
                 let after = std::mem::replace(&mut self.rest, bytes);
-                let unscaled = self.sized()?;
-                let scale = self.number()?;
+                let parts = (self.sized(), self.number());
                 self.rest = after;
-                self.decimal(unscaled, scale)
+
+                match parts {
+                    (Ok(unscaled), Ok(scale)) => self.decimal(unscaled, scale, encoded),
+                    _ => self.output.json(encoded),
+                }
             }
             (_, Some(LogicalType::Duration)) => {
                 let numbers = bytes.as_chunks().0.iter().copied().map(u32::from_le_bytes);
-                self.json(
+                self.output.json(
                     DURATION_FIELDS
                         .into_iter()
                         .zip(numbers)
                         .collect::<serde_json::Value>(),
                 )
             }
-            _ => self.json(bytes.iter().copied().map(char::from).collect::<String>()),
+            _ => self
+                .output
+                .json(bytes.iter().copied().map(char::from).collect::<String>()),
         }
     }
 
@@ -148,42 +191,39 @@ impl<'a> Reader<'a> {
         }
 
         let number = self.number()?;
-        self.json(number)
+        self.output.json(number)
     }
 
-    fn decimal(&mut self, unscaled: &[u8], scale: i64) -> anyhow::Result<()> {
-        let text = decimal::format(unscaled, scale).context("a decimal has too many digits")?;
-        self.output.budget.spend(text.len() * unscaled.len())?;
-        self.json(text)
-    }
+    /// Writes a string, or a list of its bytes if they are not UTF-8.
+    fn string(&mut self, bytes: &[u8], logical: Option<LogicalType>) -> anyhow::Result<()> {
+        if logical == Some(LogicalType::Uuid)
+            && let Ok(id) = uuid::Uuid::try_parse_ascii(bytes)
+        {
+            return self.output.json(id.to_string());
+        }
 
-    /// Writes NaN and the infinities as Avro's Java library does.
-    fn float(&mut self, number: f64) -> anyhow::Result<()> {
-        if number.is_finite() {
-            self.json(number)
-        } else {
-            self.json(number.to_string().replace("inf", "Infinity"))
+        match str::from_utf8(bytes) {
+            Ok(text) => self.output.json(text),
+            Err(_) => self.output.json(bytes),
         }
     }
 
-    fn json(&mut self, value: impl serde::Serialize) -> anyhow::Result<()> {
-        Ok(serde_json::to_writer(&mut self.output, &value)?)
+    /// Writes a decimal, or a list of the `stored` bytes if it has too many digits.
+    fn decimal(&mut self, unscaled: &[u8], scale: i64, stored: &[u8]) -> anyhow::Result<()> {
+        let Some(text) = decimal::format(unscaled, scale) else {
+            return self.output.json(stored);
+        };
+
+        self.output.budget.spend(text.len() * unscaled.len())?;
+        self.output.json(text)
     }
 
-    fn put(&mut self, text: &str) -> anyhow::Result<()> {
-        Ok(self.output.write_all(text.as_bytes())?)
-    }
-
-    fn close(&mut self, bracket: &str) -> anyhow::Result<()> {
-        self.output.bytes.pop_if(|last| *last == b',');
-        self.put(bracket)
-    }
-
-    fn choice<'c, T>(&mut self, choices: &'c [T]) -> anyhow::Result<&'c T> {
-        let choice = usize::try_from(self.number()?)
+    /// Reads the index of one of `count` symbols or branches.
+    fn index(&mut self, count: usize) -> anyhow::Result<usize> {
+        let index = usize::try_from(self.number()?)
             .ok()
-            .and_then(|index| choices.get(index));
-        choice.context("the data is corrupt or was written with another schema")
+            .filter(|index| *index < count);
+        index.context("the data is corrupt or was written with another schema")
     }
 
     /// Reads an Avro array or map, and calls `item` to read each element. The elements come in blocks, and an empty
@@ -199,7 +239,9 @@ impl<'a> Reader<'a> {
             }
             match count.unsigned_abs() {
                 0 => return Ok(()),
-                count => (0..count).try_for_each(|_| item(self).and_then(|()| self.put(",")))?,
+                count => {
+                    (0..count).try_for_each(|_| item(self).and_then(|()| self.output.put(",")))?
+                }
             }
         }
     }

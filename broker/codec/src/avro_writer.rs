@@ -1,14 +1,19 @@
-//! Converts JSON text to Avro data. It accepts what `avro_reader` writes, decimals with or without
-//! quotes, and union values with or without their type names.
+//! Converts JSON text to Avro data. It accepts what `avro_reader` writes, decimals with or without quotes, and times as
+//! numbers or text. `unions` chooses the branch of a union.
 
-use crate::avro_reader::DURATION_FIELDS;
+mod unions;
+
+use crate::avro_reader::{self, DURATION_FIELDS};
 use crate::decimal::{Decimal, sign_byte};
 use crate::json;
-use crate::limits::{AVRO_DEPTH_MAX, Budget, DECIMAL_DIGITS_MAX, with_stack};
+use crate::limits::{AVRO_DEPTH_MAX, Budget, DECIMAL_DIGITS_MAX, DECODED_BYTES_MAX, with_stack};
+use crate::time::TimeType;
 use anyhow::{Context as _, anyhow, bail, ensure};
+use raftline_schemas::avro::LogicalType;
 use raftline_schemas::avro::graph::{AvroGraph, RecordField, Type, TypeId};
-use raftline_schemas::avro::{LogicalType, kind_name};
 use std::collections::HashSet;
+
+pub(crate) use unions::{BranchCheck, branch_name};
 
 struct Writer<'a> {
     schema: &'a AvroGraph,
@@ -17,27 +22,35 @@ struct Writer<'a> {
     depth: usize,
     /// True inside a field's default value, where a decimal is written as bytes.
     is_default: bool,
+    /// The number of times that were read from text. A union prefers a branch that keeps the text.
+    time_texts: usize,
 }
 
 pub(crate) fn write(schema: &AvroGraph, json: &str) -> anyhow::Result<Vec<u8>> {
-    let mut writer = Writer {
-        schema,
-        bytes: Vec::new(),
-        budget: Budget::for_bytes(json.len()),
-        depth: 0,
-        is_default: false,
-    };
+    let mut writer = Writer::new(schema, Budget::for_bytes(json.len()));
     writer.value(json, schema.root())?;
     Ok(writer.bytes)
 }
 
-impl Writer<'_> {
+impl<'a> Writer<'a> {
+    const fn new(schema: &'a AvroGraph, budget: Budget) -> Self {
+        Self {
+            schema,
+            bytes: Vec::new(),
+            budget,
+            depth: 0,
+            is_default: false,
+            time_texts: 0,
+        }
+    }
+
     fn value(&mut self, value: &str, id: TypeId) -> anyhow::Result<()> {
         ensure!(
             self.depth <= AVRO_DEPTH_MAX,
             "the value is nested too deeply"
         );
         self.budget.spend(value.len())?;
+        self.check_size(0)?;
 
         self.depth += 1;
         let outcome = with_stack(|| self.typed(value, id));
@@ -54,7 +67,14 @@ impl Writer<'_> {
         let float = if is_named { unquoted } else { value };
 
         let underlying = self.schema.get(id);
-        match (underlying, self.schema.logical_type(id)) {
+        let logical = self.schema.logical_type(id);
+        if let Some(kind) = logical.and_then(TimeType::of_avro)
+            && let Some(text) = json::string(value)
+        {
+            return self.time(&text, kind);
+        }
+
+        match (underlying, logical) {
             (Type::Null, _) => ensure!(value == "null", wrong("null")),
             (Type::Boolean, _) => self.bytes.push(
                 value
@@ -84,6 +104,14 @@ impl Writer<'_> {
                     wrong("a number that fits a double")
                 );
                 self.bytes.extend(number.to_le_bytes());
+            }
+            // `consume --schema` prints these two types as lists of their encoded bytes.
+            (_, Some(LogicalType::Duration | LogicalType::BigDecimal))
+                if value.starts_with('[') =>
+            {
+                let data: Vec<u8> =
+                    serde_json::from_str(value).map_err(|_| wrong("a list of bytes"))?;
+                self.encoded(&data, id)?;
             }
             (_, Some(LogicalType::Duration)) if !self.is_default => {
                 let members = object()?;
@@ -146,7 +174,7 @@ impl Writer<'_> {
                 self.bytes.extend((!members.is_empty()).then_some(0));
             }
             (Type::Record { name, fields }, _) => self.record(&object()?, &name.full, fields)?,
-            (Type::Union(variants), _) => self.variant(value, variants)?,
+            (Type::Union(variants), _) => self.union_value(value, variants)?,
         }
 
         Ok(())
@@ -180,38 +208,31 @@ impl Writer<'_> {
         Ok(())
     }
 
-    /// Writes the first variant of a union that the value names or matches.
-    fn variant(&mut self, value: &str, variants: &[TypeId]) -> anyhow::Result<()> {
-        let named = json::members(value)
-            .filter(|members| members.len() == 1)
-            .unwrap_or_default();
-        let start = self.bytes.len();
-        let mut reasons = Vec::new();
+    fn time(&mut self, text: &str, kind: TimeType) -> anyhow::Result<()> {
+        // ISO 8601 would read the quoted number "20260102" as a date.
+        ensure!(
+            text.parse::<i64>().is_err(),
+            "expected a time, or a number without quotes, found \"{text}\""
+        );
 
-        for (index, variant) in variants.iter().enumerate() {
-            let name = variant_name(self.schema, *variant);
-            for candidate in named
-                .get(name)
-                .map(|inner| inner.get())
-                .into_iter()
-                .chain([value])
-            {
-                self.count(index);
-                let Err(error) = self.value(candidate, *variant) else {
-                    return Ok(());
-                };
+        let count = kind
+            .count(text, None)
+            .with_context(|| format!("cannot read \"{text:.200}\""))?;
+        self.number(count);
+        self.time_texts += 1;
+        Ok(())
+    }
 
-                self.bytes.truncate(start);
-                let reason = format!("{name}: {error:#}");
-                self.budget.spend(reason.len())?;
-                reasons.push(reason);
-            }
-        }
+    /// Writes a scalar that is already encoded. It is decoded first, so that it passes the same checks as other input.
+    fn encoded(&mut self, data: &[u8], id: TypeId) -> anyhow::Result<()> {
+        self.budget.spend(data.len().saturating_pow(2))?;
+        let text = avro_reader::read_exact(self.schema, id, data)?;
 
-        bail!(
-            "the value matches none of the union's types ({:.1000})",
-            reasons.join("; ")
-        )
+        ensure!(
+            !text.starts_with('['),
+            "the bytes are not a value of this type"
+        );
+        self.value(&text, id)
     }
 
     fn decimal(
@@ -244,6 +265,7 @@ impl Writer<'_> {
                 .checked_sub(unscaled.len())
                 .ok_or_else(misfit)?;
             self.budget.spend(padding)?;
+            self.check_size(padding)?;
             self.bytes
                 .extend(std::iter::repeat_n(sign_byte(&unscaled), padding).chain(unscaled));
         } else {
@@ -280,6 +302,15 @@ impl Writer<'_> {
         Ok(())
     }
 
+    /// Fails if the data would be too large with `more` bytes. Defaults and padding can expand a short text.
+    fn check_size(&self, more: usize) -> anyhow::Result<()> {
+        ensure!(
+            self.bytes.len().saturating_add(more) <= DECODED_BYTES_MAX,
+            "the encoded value would be too large"
+        );
+        Ok(())
+    }
+
     fn sized(&mut self, bytes: &[u8]) {
         self.count(bytes.len());
         self.bytes.extend_from_slice(bytes);
@@ -308,32 +339,6 @@ fn unknown_member<'m>(
 
     let names: HashSet<&String> = fields.iter().map(|field| &field.name).collect();
     members.keys().find(|name| !names.contains(name))
-}
-
-/// Returns the name by which a value can choose this variant of a union.
-fn variant_name(schema: &AvroGraph, id: TypeId) -> &str {
-    if let Some(name) = schema.get(id).name() {
-        return &name.full;
-    }
-    let Some(logical) = schema.logical_type(id) else {
-        return kind_name(schema.get(id));
-    };
-
-    match logical {
-        LogicalType::Decimal { .. } => "decimal",
-        LogicalType::BigDecimal => "bigdecimal",
-        LogicalType::Uuid => "uuid",
-        LogicalType::Date => "date",
-        LogicalType::TimeMillis => "timemillis",
-        LogicalType::TimeMicros => "timemicros",
-        LogicalType::TimestampMillis => "timestampmillis",
-        LogicalType::TimestampMicros => "timestampmicros",
-        LogicalType::TimestampNanos => "timestampnanos",
-        LogicalType::LocalTimestampMillis => "localtimestampmillis",
-        LogicalType::LocalTimestampMicros => "localtimestampmicros",
-        LogicalType::LocalTimestampNanos => "localtimestampnanos",
-        LogicalType::Duration => "duration",
-    }
 }
 
 /// Decodes Avro's JSON form of bytes: a string with one character per byte.

@@ -5,7 +5,7 @@ use serde::de::{Deserializer as _, MapAccess, Visitor};
 use serde_json::value::RawValue;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
-use std::io;
+use std::io::{self, Write as _};
 
 pub(crate) type Members<'a> = BTreeMap<String, &'a RawValue>;
 
@@ -30,6 +30,18 @@ pub(crate) fn items(json: &str) -> Option<Vec<&str>> {
 
 pub(crate) fn members(json: &str) -> Option<Members<'_>> {
     serde_json::from_str(json).ok()
+}
+
+/// Returns the name and the value of an object that has exactly one member.
+pub(crate) fn only_member(json: &str) -> Option<(String, &str)> {
+    // Most values are not objects, and the parser's error would cost an allocation.
+    if !json.starts_with('{') {
+        return None;
+    }
+
+    let mut members = members(json)?;
+    let (name, value) = members.pop_first()?;
+    members.is_empty().then(|| (name, value.get()))
 }
 
 /// Finds one member of an object without allocating.
@@ -83,6 +95,35 @@ impl Output {
             bytes: Vec::with_capacity(256),
             budget: Budget::for_bytes(data.len().saturating_mul(4)),
         }
+    }
+
+    pub(crate) fn json(&mut self, value: impl serde::Serialize) -> anyhow::Result<()> {
+        Ok(serde_json::to_writer(self, &value)?)
+    }
+
+    /// Writes NaN and the infinities as strings, as Protobuf and Avro's Java library do.
+    pub(crate) fn float(&mut self, number: f64) -> anyhow::Result<()> {
+        if number.is_finite() {
+            self.json(number)
+        } else {
+            self.json(number.to_string().replace("inf", "Infinity"))
+        }
+    }
+
+    /// Writes a member's name and its colon.
+    pub(crate) fn name(&mut self, name: &str) -> anyhow::Result<()> {
+        self.json(name)?;
+        self.put(":")
+    }
+
+    pub(crate) fn put(&mut self, text: &str) -> anyhow::Result<()> {
+        Ok(self.write_all(text.as_bytes())?)
+    }
+
+    /// Ends a list or an object, and removes the comma after its last item.
+    pub(crate) fn close(&mut self, bracket: &str) -> anyhow::Result<()> {
+        self.bytes.pop_if(|last| *last == b',');
+        self.put(bracket)
     }
 }
 

@@ -13,6 +13,8 @@ pub(crate) struct Marks {
 pub(crate) enum Mark {
     /// A number that stands for a date or time.
     Count(TimeType),
+    /// An object whose only member is a union's value, under the name of its branch.
+    Branch,
 }
 
 impl Marks {
@@ -23,6 +25,19 @@ impl Marks {
     /// Marks a position after all marked ones.
     pub(crate) fn push(&mut self, position: usize, mark: Mark) -> anyhow::Result<()> {
         self.values.push((position.try_into()?, mark));
+        Ok(())
+    }
+
+    /// Marks a branch's name of `length` bytes that was inserted at `position`, and moves the marks behind it.
+    pub(crate) fn insert_branch(&mut self, position: usize, length: usize) -> anyhow::Result<()> {
+        let position = u32::try_from(position)?;
+        let length = u32::try_from(length)?;
+
+        let index = self.values.partition_point(|(start, _)| *start < position);
+        for (start, _) in &mut self.values[index..] {
+            *start += length;
+        }
+        self.values.insert(index, (position, Mark::Branch));
         Ok(())
     }
 

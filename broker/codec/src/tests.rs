@@ -1,3 +1,6 @@
+mod avro_unions;
+mod round_trips;
+
 use super::*;
 use raftline_schemas::limits::SCHEMA_BYTES_MAX;
 
@@ -23,6 +26,20 @@ fn record(value: &[u8]) -> Record<'_> {
 
 fn shown(value: &str) -> DecodedRecord<'_> {
     record(value.as_bytes()).decode(Format::Auto, Format::Auto, &Codecs::new())
+}
+
+/// Encodes a JSON value, and runs a filter on the record.
+fn filtered(codec: Codec, json: &str, filter: &str) -> Result<bool, CodecError> {
+    let bytes = codec
+        .encode(
+            json.as_bytes(),
+            codec.messages().first().map(String::as_str),
+        )
+        .unwrap();
+    let codecs = Codecs::from([(1, codec.into())]);
+    let decoded = record(&bytes).decode(Format::Auto, Format::Auto, &codecs);
+
+    Filter::parse(filter).unwrap().matches(&decoded)
 }
 
 #[test]

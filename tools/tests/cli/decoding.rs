@@ -110,3 +110,42 @@ fn files_without_a_schema_are_sent_whole_and_doubts_name_their_column() {
         ]
     );
 }
+
+#[test]
+fn an_exported_union_keeps_its_branch() {
+    let broker = Broker::start();
+    let record = |name: &str| json!({ "type": "record", "name": name, "fields": [{ "name": "id", "type": "long" }] });
+    create(
+        &broker,
+        "e.avsc",
+        &json!([record("Created"), record("Deleted")]).to_string(),
+    );
+
+    let produce = "produce e.avsc --schema e.avsc";
+    run(
+        &broker,
+        produce,
+        "{\"Created\":{\"id\":7}}\n{\"Deleted\":{\"id\":7}}\n",
+    );
+    let [export, _] = run(
+        &broker,
+        "consume e.avsc --until-end --export --filter value.id==7",
+        "",
+    );
+    run(&broker, &format!("{produce} --json"), &export);
+
+    let [stored, _] = run(
+        &broker,
+        "consume e.avsc --until-end --value-decoder hex",
+        "",
+    );
+    assert_eq!(stored, "0000000001000e\n0000000001020e\n".repeat(2));
+
+    create(&broker, "p.avsc", AVRO);
+    let times =
+        "{\"id\":1,\"at\":\"2026-11-22T08:30:00Z\"}\n{\"id\":1,\"at\":{\"long\":1795336200000}}\n";
+    run(&broker, "produce p.avsc --schema p.avsc", times);
+
+    let expected = json!({ "id": 1, "at": 1_795_336_200_000_i64, "paid": null, "note": null });
+    assert_eq!(decoded(&broker, "p.avsc"), [expected.clone(), expected]);
+}

@@ -106,6 +106,12 @@ impl<'a> Evaluation<'a> {
     }
 
     fn value(&mut self, node: &'a Node) -> Option<Value<'a>> {
+        let value = self.displayed_value(node)?;
+        Some(self.without_branch_name(value))
+    }
+
+    /// Evaluates a node, and keeps the name of a union's branch around the result.
+    fn displayed_value(&mut self, node: &'a Node) -> Option<Value<'a>> {
         self.budget.spend(0).ok()?;
 
         let value = match node {
@@ -180,10 +186,13 @@ impl<'a> Evaluation<'a> {
         outcome.map(Value::Bool)
     }
 
-    fn equals(&self, left: &Value<'a>, right: &Value<'a>) -> Option<bool> {
-        match self.compare_times(left, right) {
+    fn equals(&mut self, left: &Value<'_>, right: &Value<'_>) -> Option<bool> {
+        let left = self.without_branch_name(left.clone());
+        let right = self.without_branch_name(right.clone());
+
+        match self.compare_times(&left, &right) {
             Some(ordering) => Some(ordering.is_eq()),
-            None => left.equals(right),
+            None => left.equals(&right),
         }
     }
 
@@ -207,7 +216,25 @@ impl<'a> Evaluation<'a> {
             Value::Timestamp(millis) => Some(TimeType::Timestamp(MILLISECOND).time(*millis)),
             Value::Number(number) => match self.mark(number)? {
                 Mark::Count(kind) => Some(kind.time(number.parse().ok()?)),
+                Mark::Branch => None,
             },
+            _ => None,
+        }
+    }
+
+    fn without_branch_name<'v>(&self, value: Value<'v>) -> Value<'v> {
+        match self.branch(&value) {
+            Some((_, inner)) => inner,
+            None => value,
+        }
+    }
+
+    /// Returns the name and the value of a union's branch, if the value is displayed with that name.
+    fn branch<'v>(&self, value: &Value<'v>) -> Option<(String, Value<'v>)> {
+        match *value {
+            Value::Raw(object) if self.mark(object) == Some(Mark::Branch) => {
+                json::only_member(object).map(|(name, inner)| (name, Value::of_json(inner)))
+            }
             _ => None,
         }
     }
@@ -223,21 +250,36 @@ impl<'a> Evaluation<'a> {
         parts.find_map(|part| Some((part, part.position_of(slice)?)))
     }
 
+    /// Looks up a field, key or item. The displayed name of a union's branch may be part of the path, or be left out.
     fn index(&mut self, container: &'a Node, index: &'a Node) -> Option<Value<'a>> {
-        match (self.value(container)?, self.value(index)?) {
-            (Value::Raw(object), Value::Text(name)) => {
-                json::member(object, &name).map(Value::of_json)
-            }
-            (Value::Raw(list), Value::Number(index)) => json::items(list)?
-                .into_iter()
-                .nth(index.parse().ok()?)
-                .map(Value::of_json),
-            (Value::Headers, Value::Text(wanted)) => {
-                let (_, value) = self.headers.iter().rfind(|(name, _)| *name == wanted)?;
-                Some(value.map_or(Value::Null, |bytes| Value::Text(guess(bytes).text)))
-            }
-            _ => None,
+        let container = self.displayed_value(container)?;
+        let index = self.value(index)?;
+        let Some((name, inner)) = self.branch(&container) else {
+            return self.element(&container, &index);
+        };
+
+        let element = self.element(&inner, &index);
+        if element.is_none() && index.text() == Some(name.as_str()) {
+            return Some(inner);
         }
+        element
+    }
+
+    fn element(&mut self, container: &Value<'a>, index: &Value<'a>) -> Option<Value<'a>> {
+        let json = match (container, index) {
+            (&Value::Raw(object), Value::Text(name)) => json::member(object, name),
+            (&Value::Raw(list), Value::Number(index)) => {
+                json::items(list)?.into_iter().nth(index.parse().ok()?)
+            }
+            (Value::Headers, Value::Text(wanted)) => return self.header(wanted),
+            _ => None,
+        };
+        json.map(Value::of_json)
+    }
+
+    fn header(&self, wanted: &str) -> Option<Value<'a>> {
+        let (_, value) = self.headers.iter().rfind(|(name, _)| *name == wanted)?;
+        Some(value.map_or(Value::Null, |bytes| Value::Text(guess(bytes).text)))
     }
 
     /// Returns the items of a list, or the names in an object.
