@@ -3,13 +3,14 @@
 
 use crate::avro_reader::Style;
 use crate::fields::{self, Field};
-use crate::limits::{PROTOBUF_DEPTH_MAX, PROTOBUF_FIELD_VISITS_MAX, with_stack};
+use crate::limits::{PROTOBUF_DEPTH_MAX, PROTOBUF_FIELD_VISITS_MAX};
 use crate::marks::Marks;
 use crate::protobuf_reader::{self, Message};
 use crate::template::Template;
-use crate::{CodecError, Decoded, Format, avro_reader, avro_writer, json, protobuf_cost};
-use prost_reflect::prost::Message as _;
-use prost_reflect::{DynamicMessage, FileDescriptor, MessageDescriptor};
+use crate::{
+    CodecError, Decoded, Format, avro_reader, avro_writer, json, protobuf_cost, protobuf_writer,
+};
+use prost_reflect::{FileDescriptor, MessageDescriptor};
 use raftline_schemas::avro::{self, graph::AvroGraph};
 use raftline_schemas::limits::STACK_BYTES;
 use raftline_schemas::{Language, Reference, Validation, framing, protobuf};
@@ -126,10 +127,7 @@ impl Codec {
         match &self.kind {
             Kind::Avro(schema) => {
                 let value = json::checked(text).map_err(CodecError::NotJson)?;
-                bytes.extend(
-                    avro_writer::write(schema, value)
-                        .map_err(|error| error.downcast().unwrap_or_else(mismatch))?,
-                );
+                bytes.extend(avro_writer::write(schema, value).map_err(unencodable)?);
             }
             Kind::Json(schema) => {
                 schema.validate(&serde_json::from_slice(text).map_err(CodecError::NotJson)?)?;
@@ -138,12 +136,7 @@ impl Codec {
             Kind::Protobuf(file, _) => {
                 let kind = select_message(file, message)?;
                 bytes.extend(framing::message_head(&message_path(&kind)));
-
-                let mut reader = serde_json::Deserializer::from_slice(text);
-                let value = with_stack(|| DynamicMessage::deserialize(kind, &mut reader))
-                    .map_err(mismatch)?;
-                reader.end().map_err(mismatch)?;
-                value.encode(&mut bytes).map_err(mismatch)?;
+                bytes.extend(protobuf_writer::write(&kind, text).map_err(unencodable)?);
             }
         }
 
@@ -198,7 +191,7 @@ impl Codec {
             Kind::Json(_) => Ok(data.to_vec()),
             Kind::Protobuf(file, _) => Message::new(file, data)
                 .and_then(|it| it.text())
-                .map(String::into_bytes),
+                .map(|(text, _)| text.into_bytes()),
         };
         text.map_err(undecodable)
     }
@@ -263,7 +256,8 @@ impl Codec {
             }
             Kind::Protobuf(file, width) => {
                 let message = Message::new(file, data)?.bounded(*width);
-                (message.text()?.into(), Some(message), Marks::new())
+                let (text, marks) = message.text()?;
+                (text.into(), Some(message), marks)
             }
         };
 
@@ -311,6 +305,11 @@ fn invalid(error: impl Display) -> CodecError {
 
 fn mismatch(error: impl Display) -> CodecError {
     CodecError::Mismatch(format!("{error:#}"))
+}
+
+/// Keeps an error that is already a [`CodecError`], such as an exhausted budget.
+fn unencodable(error: anyhow::Error) -> CodecError {
+    error.downcast().unwrap_or_else(mismatch)
 }
 
 fn undecodable(error: impl Display) -> CodecError {

@@ -6,6 +6,7 @@
 mod evaluation;
 
 use crate::limits::{FILTER_DEPTH_MAX, QUERY_BYTES_MAX};
+use crate::time::Scale;
 use crate::{CodecError, DecodedRecord};
 use cel::common::ast::{CallExpr, Expr, LiteralValue, operators};
 use cel::parser::PrattParser;
@@ -22,6 +23,8 @@ enum Node {
     Bool(bool),
     Number(String),
     Text(String),
+    /// A `timestamp(...)` or `duration(...)`, in nanoseconds.
+    Time(Scale, i128),
     /// An index into `VARIABLES`, followed by the variables of the enclosing loops.
     Variable(usize),
     Not(Box<Node>),
@@ -80,9 +83,12 @@ impl Filter {
             })?;
 
             match compile(&parsed.expr, &VARIABLES, 0)? {
-                Node::Null | Node::Number(_) | Node::Text(_) | Node::List(_) | Node::Size(_) => {
-                    Err(invalid("it is not a condition, such as value.total > 100"))
-                }
+                Node::Null
+                | Node::Number(_)
+                | Node::Text(_)
+                | Node::Time(..)
+                | Node::List(_)
+                | Node::Size(_) => Err(invalid("it is not a condition, such as value.total > 100")),
                 condition => Ok(Self(condition)),
             }
         })
@@ -92,6 +98,7 @@ impl Filter {
     ///
     /// # Errors
     /// [`CodecError::OverBudget`] if the filter needs too much work for a record of this size.
+    /// [`CodecError::Undecodable`] if the condition does not hold, and looked into a field that could not be decoded.
     pub fn matches(&self, record: &DecodedRecord<'_>) -> Result<bool, CodecError> {
         evaluation::matches(&self.0, record)
     }
@@ -181,6 +188,14 @@ fn call(name: &str, mut operands: Vec<Node>) -> Result<Node, CodecError> {
             return Ok(Node::Not(operands.remove(0).into()));
         }
         "size" if operands.len() == 1 => return Ok(Node::Size(operands.remove(0).into())),
+        "timestamp" => {
+            return time(
+                Scale::Instant,
+                &operands,
+                r#"timestamp("2026-11-22T08:30:00Z")"#,
+            );
+        }
+        "duration" => return time(Scale::Duration, &operands, r#"duration("1m30s")"#),
         operators::NOT_EQUALS => return Ok(Node::Not(call(operators::EQUALS, operands)?.into())),
         operators::LOGICAL_AND => Operator::And,
         operators::LOGICAL_OR => Operator::Or,
@@ -207,6 +222,16 @@ fn call(name: &str, mut operands: Vec<Node>) -> Result<Node, CodecError> {
     Ok(Node::Binary(operator, operands))
 }
 
+fn time(scale: Scale, operands: &[Node], example: &str) -> Result<Node, CodecError> {
+    if let [Node::Text(text)] = operands
+        && let Some(nanos) = scale.parse(text)
+    {
+        return Ok(Node::Time(scale, nanos));
+    }
+
+    Err(invalid(&format!("expected a constant such as {example}")))
+}
+
 fn invalid(reason: &str) -> CodecError {
     CodecError::Filter(format!("the filter is invalid: {reason}"))
 }
@@ -220,4 +245,4 @@ const VARIABLES: [&str; 7] = [
     "offset",
     "timestamp",
 ];
-const SUPPORTED: &str = "use only comparisons, &&, ||, !, in, has, size, contains, startsWith, endsWith, exists and all";
+const SUPPORTED: &str = "use only comparisons, &&, ||, !, in, has, size, contains, startsWith, endsWith, exists, all, timestamp and duration";

@@ -99,6 +99,14 @@ impl<'a> Decoded<'a> {
         position.filter(|position| *position < self.text.len())
     }
 
+    /// Returns the reason why a field of an otherwise decoded value is shown as bytes.
+    pub(crate) fn field_error(&self) -> Option<CodecError> {
+        let url = self.marks.undecoded_type.as_ref()?;
+        Some(CodecError::Undecodable(format!(
+            "a field holds a `{url}`, which the schema does not import or which is malformed"
+        )))
+    }
+
     /// Returns true if the text is valid, compact JSON.
     #[must_use]
     pub const fn is_json(&self) -> bool {

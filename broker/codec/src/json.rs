@@ -44,6 +44,27 @@ pub(crate) fn only_member(json: &str) -> Option<(String, &str)> {
     members.is_empty().then(|| (name, value.get()))
 }
 
+/// Pairs the items of two lists, or the equally named members of two objects. Returns `None` if their shapes differ.
+pub(crate) fn pairs<'a>(left: &'a str, right: &'a str) -> Option<Vec<(&'a str, &'a str)>> {
+    if left.starts_with('[') {
+        let left = items(left)?;
+        let right = items(right)?;
+        if left.len() != right.len() {
+            return None;
+        }
+        return Some(left.into_iter().zip(right).collect());
+    }
+
+    let left = members(left)?;
+    let right = members(right)?;
+    if !left.keys().eq(right.keys()) {
+        return None;
+    }
+
+    let left = left.into_values().map(RawValue::get);
+    Some(left.zip(right.into_values().map(RawValue::get)).collect())
+}
+
 /// Finds one member of an object without allocating.
 pub(crate) fn member<'a>(json: &'a str, name: &str) -> Option<&'a str> {
     serde_json::Deserializer::from_str(json)
@@ -141,35 +162,6 @@ impl io::Write for Output {
 
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
-    }
-}
-
-/// A formatter with the levels and objects that remain. The Protobuf library's own limit starts again in each `Any`.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct ObjectLimit {
-    pub(crate) depth: usize,
-    pub(crate) count: usize,
-}
-
-impl serde_json::ser::Formatter for ObjectLimit {
-    fn begin_object<W: ?Sized + io::Write>(&mut self, writer: &mut W) -> io::Result<()> {
-        if self.depth == 0 {
-            return Err(io::Error::other(
-                "the record's messages are nested too deeply",
-            ));
-        }
-        if self.count == 0 {
-            return Err(io::Error::other("the record has too many messages"));
-        }
-
-        self.depth -= 1;
-        self.count -= 1;
-        writer.write_all(b"{")
-    }
-
-    fn end_object<W: ?Sized + io::Write>(&mut self, writer: &mut W) -> io::Result<()> {
-        self.depth += 1;
-        writer.write_all(b"}")
     }
 }
 

@@ -19,6 +19,8 @@ mod line;
 mod marks;
 mod protobuf_cost;
 mod protobuf_reader;
+mod protobuf_types;
+mod protobuf_writer;
 mod record;
 mod search;
 mod template;

@@ -1,11 +1,16 @@
 //! Type information about decoded JSON text, which filters need and the text does not show.
 
-use crate::time::TimeType;
+use crate::time::{Scale, TimeType};
+use prost_reflect::MessageDescriptor;
 
 /// The marks of one text, by ascending byte position.
 #[derive(Debug)]
 pub(crate) struct Marks {
     values: Vec<(u32, Mark)>,
+    /// The types of the objects that are Protobuf messages.
+    messages: Vec<(u32, MessageDescriptor)>,
+    /// The type URL of the first `Any` whose payload could not be decoded.
+    pub(crate) undecoded_type: Option<String>,
 }
 
 /// The meaning of the JSON value that starts at a position.
@@ -15,16 +20,34 @@ pub(crate) enum Mark {
     Count(TimeType),
     /// An object whose only member is a union's value, under the name of its branch.
     Branch,
+    /// The content of a string that is a Protobuf timestamp or duration.
+    TimeText(Scale),
+    /// An object that is an `Any` whose payload could not be decoded.
+    UndecodedAny,
 }
 
 impl Marks {
     pub(crate) const fn new() -> Self {
-        Self { values: Vec::new() }
+        Self {
+            values: Vec::new(),
+            messages: Vec::new(),
+            undecoded_type: None,
+        }
     }
 
     /// Marks a position after all marked ones.
     pub(crate) fn push(&mut self, position: usize, mark: Mark) -> anyhow::Result<()> {
         self.values.push((position.try_into()?, mark));
+        Ok(())
+    }
+
+    /// Marks the start of a message after all marked ones.
+    pub(crate) fn push_message(
+        &mut self,
+        position: usize,
+        kind: MessageDescriptor,
+    ) -> anyhow::Result<()> {
+        self.messages.push((position.try_into()?, kind));
         Ok(())
     }
 
@@ -43,6 +66,10 @@ impl Marks {
 
     pub(crate) fn value(&self, position: usize) -> Option<Mark> {
         find(&self.values, position).copied()
+    }
+
+    pub(crate) fn message(&self, position: usize) -> Option<&MessageDescriptor> {
+        find(&self.messages, position)
     }
 }
 

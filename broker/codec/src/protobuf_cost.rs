@@ -3,6 +3,7 @@
 
 use crate::CodecError;
 use crate::limits::{PROTOBUF_DEPTH_MAX, PROTOBUF_MEMORY_MAX, with_stack};
+use crate::protobuf_types::payload_type;
 use anyhow::{Context as _, ensure};
 use prost_reflect::prost::encoding::{WireType, decode_key, decode_varint};
 use prost_reflect::{Kind, MessageDescriptor, Value};
@@ -101,7 +102,7 @@ impl Cost {
             .map_or(Ok(()), |any| self.any(any, url, payload, depth))
     }
 
-    /// Adds the payload of an `Any`, which the library decodes while it writes JSON.
+    /// Adds the payload of an `Any`, which is decoded while the JSON is written.
     fn any(
         &mut self,
         any: &MessageDescriptor,
@@ -117,12 +118,18 @@ impl Cost {
         self.has_partial_any |= url.is_some() != payload.is_some();
 
         let mut payload = payload.unwrap_or_default();
-        self.payload_bytes += payload.len();
+        let payload_bytes = payload.len();
+        self.payload_bytes += payload_bytes;
 
-        let kind = str::from_utf8(url.unwrap_or_default())?
-            .rsplit_once('/')
-            .and_then(|(_, name)| any.parent_pool().get_message_by_name(name));
-        self.message(kind.as_ref(), &mut payload, depth + 1)
+        let Some(kind) = payload_type(any, str::from_utf8(url.unwrap_or_default())?) else {
+            return Ok(());
+        };
+
+        // A malformed payload must not hide the record. It cannot be measured, so assume the worst.
+        if self.message(Some(&kind), &mut payload, depth + 1).is_err() {
+            self.add(payload_bytes.saturating_mul(MESSAGE_BYTES))?;
+        }
+        Ok(())
     }
 }
 

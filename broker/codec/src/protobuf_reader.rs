@@ -1,12 +1,14 @@
-//! Converts Protobuf data to JSON text, within limits that the Protobuf library does not have.
+//! Converts Protobuf data to JSON text, within limits that the Protobuf library does not have. The library parses the
+//! data, and `printer` writes the text.
 
-use crate::json::{ObjectLimit, Output};
+mod printer;
+
 use crate::limits::{DECODED_BYTES_MAX, PROTOBUF_DEPTH_MAX, PROTOBUF_FIELD_VISITS_MAX, with_stack};
+use crate::marks::Marks;
 use crate::protobuf_cost;
 use anyhow::{Context as _, ensure};
-use prost_reflect::{
-    Cardinality, DynamicMessage, FileDescriptor, Kind, MessageDescriptor, SerializeOptions,
-};
+use printer::{ObjectLimit, Printer, Purpose};
+use prost_reflect::{Cardinality, DynamicMessage, FileDescriptor, Kind, MessageDescriptor};
 use raftline_schemas::framing;
 
 /// An encoded message with its type.
@@ -62,7 +64,7 @@ impl<'a> Message<'a> {
         Ok(Self { kind, data, limit })
     }
 
-    /// Tightens the limits. The library visits every declared field of each message, and copies the data of each `Any`.
+    /// Tightens the limits. Every declared field of each message is visited, and the data of each `Any` is copied.
     pub(crate) fn bounded(mut self, width: usize) -> Self {
         self.limit.count = PROTOBUF_FIELD_VISITS_MAX / width;
         self.limit.depth =
@@ -74,22 +76,19 @@ impl<'a> Message<'a> {
         protobuf_cost::check_data(&self.kind, self.data)
     }
 
-    pub(crate) fn text(&self) -> anyhow::Result<String> {
-        self.write(&SerializeOptions::new())
+    pub(crate) fn text(&self) -> anyhow::Result<(String, Marks)> {
+        self.write(Purpose::Display)
     }
 
-    pub(crate) fn text_with_defaults(&self) -> anyhow::Result<String> {
-        self.write(&SerializeOptions::new().skip_default_fields(false))
+    /// Returns the text with the fields that hold their implicit default, and with the marks that filters need.
+    pub(crate) fn text_for_filter(&self) -> anyhow::Result<(String, Marks)> {
+        self.write(Purpose::Filter)
     }
 
-    fn write(&self, options: &SerializeOptions) -> anyhow::Result<String> {
-        let mut writer =
-            serde_json::Serializer::with_formatter(Output::for_record(self.data), self.limit);
+    fn write(&self, purpose: Purpose) -> anyhow::Result<(String, Marks)> {
         with_stack(|| {
             let message = DynamicMessage::decode(self.kind.clone(), self.data)?;
-            anyhow::Ok(message.serialize_with_options(&mut writer, options)?)
-        })?;
-
-        Ok(String::from_utf8(writer.into_inner().bytes)?)
+            Printer::new(self.data, purpose, self.limit).print(&message)
+        })
     }
 }

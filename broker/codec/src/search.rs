@@ -45,10 +45,24 @@ impl Search {
             })
     }
 
+    /// Works like [`Self::matches`], but does not rule out a record that has an undecoded field.
+    ///
+    /// # Errors
+    /// [`CodecError::Undecodable`] if the text was not found, and could be in such a field.
+    pub fn test(&self, record: &DecodedRecord<'_>) -> Result<bool, CodecError> {
+        if self.matches(record) {
+            return Ok(true);
+        }
+
+        let mut parts = record.value.iter().chain(&record.key);
+        parts.find_map(Decoded::field_error).map_or(Ok(false), Err)
+    }
+
     fn is_in_part(&self, part: &Decoded<'_>) -> bool {
         // The stored form counts too: strings inside binary data, and JSON as its producer spaced it.
-        let has_other_form = matches!(part.format, Format::Hex | Format::Json)
-            && part.text.len() != part.bytes.len();
+        let has_other_form = part.marks.undecoded_type.is_some()
+            || (matches!(part.format, Format::Hex | Format::Json)
+                && part.text.len() != part.bytes.len());
         self.is_in(&part.text)
             || (has_other_form && self.is_in(&String::from_utf8_lossy(part.bytes)))
     }

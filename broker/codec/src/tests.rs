@@ -1,4 +1,6 @@
 mod avro_unions;
+#[cfg(feature = "parsers")]
+mod protobuf;
 mod round_trips;
 
 use super::*;
@@ -232,10 +234,39 @@ fn filters_compare_times_with_text_and_numbers() {
         ("value.seen[0] == '1969-12-31T23:59:59.999999Z'", true),
         ("value.seen.exists(t, t == '2026-01-01T01:00+01:00')", true),
         ("timestamp == '1970-01-01' && timestamp == 0", true),
+        ("value.day > value.seen[1]", true),
+        ("value.day == timestamp('2026-01-02 01:00:00 +01:00')", true),
     ] {
         let filter = Filter::parse(text).unwrap();
         assert_eq!(filter.matches(&decoded).unwrap(), expected, "{text}");
     }
+}
+
+#[test]
+fn filters_compare_lists_and_objects_by_their_elements() {
+    let order = shown(
+        r#"{"a":{"x":1,"y":[{"p":1,"q":2}]},"b":{"y":[{"q":2,"p":1.0}],"x":1},"c":{"x":1},"up":[1,2],"down":[2,1]}"#,
+    );
+
+    for (text, expected) in [
+        ("value.a == value.b", true),
+        ("value.a != value.b", false),
+        ("value.a == value.c", false),
+        ("value.a.y[0] in value.b.y", true),
+        (r#"value.a.y[0] == '{"q":2,"p":1}'"#, true),
+        ("value.up == value.down", false),
+        ("value.up == value.c", false),
+    ] {
+        let filter = Filter::parse(text).unwrap();
+        assert_eq!(filter.matches(&order).unwrap(), expected, "{text}");
+    }
+
+    let nested = |inner: &str| format!("{}{inner}{}", "[".repeat(5000), "]".repeat(5000));
+    let deep = format!("[{},{}]", nested("1"), nested("2"));
+    let outcome = Filter::parse("value[0] == value[1]")
+        .unwrap()
+        .matches(&shown(&deep));
+    assert!(matches!(outcome, Err(CodecError::OverBudget)));
 }
 
 #[test]

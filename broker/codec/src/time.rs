@@ -44,6 +44,7 @@ pub enum TimeError {
 pub(crate) enum Scale {
     Instant,
     TimeOfDay,
+    Duration,
 }
 
 /// A date and time as a clock shows it, with its offset or zone if the text has one.
@@ -117,6 +118,7 @@ impl Scale {
                 .since_epoch(Some(&TimeZone::UTC))
                 .ok()?,
             Self::TimeOfDay => since_midnight(text)?,
+            Self::Duration => text.parse::<SignedDuration>().ok()?,
         };
         Some(time.as_nanos())
     }

@@ -3,7 +3,7 @@
 use super::{Node, Operator};
 use crate::decimal::Decimal;
 use crate::format::guess;
-use crate::limits::Budget;
+use crate::limits::{Budget, with_stack};
 use crate::marks::Mark;
 use crate::time::{MILLISECOND, Scale, TimeType};
 use crate::{CodecError, Decoded, DecodedRecord, Format, json};
@@ -17,6 +17,8 @@ enum Value<'a> {
     Integer(i128),
     /// The record's timestamp, in milliseconds.
     Timestamp(i64),
+    /// A constant time or duration, in nanoseconds.
+    Time(Scale, i128),
     Number(&'a str),
     Text(Cow<'a, str>),
     /// An object or a list that is not parsed yet, or the hex digits of binary data.
@@ -33,6 +35,8 @@ struct Evaluation<'a> {
     header_bytes: usize,
     variables: Vec<Value<'a>>,
     budget: Budget,
+    /// Set once a field is missing from an `Any` that could not be decoded.
+    field_error: Option<CodecError>,
 }
 
 pub(super) fn matches(node: &Node, decoded: &DecodedRecord<'_>) -> Result<bool, CodecError> {
@@ -49,18 +53,15 @@ pub(super) fn matches(node: &Node, decoded: &DecodedRecord<'_>) -> Result<bool, 
         .map(|part| part.len())
         .sum();
 
-    let key = with_defaults(decoded.key.as_ref())?;
-    let value = with_defaults(decoded.value.as_ref())?;
+    let key = for_filter(decoded.key.as_ref())?;
+    let value = for_filter(decoded.value.as_ref())?;
+    let key = key.as_ref().or(decoded.key.as_ref());
+    let value = value.as_ref().or(decoded.value.as_ref());
 
     // In the order of `VARIABLES`.
     let variables = vec![
-        key.as_ref()
-            .or(decoded.key.as_ref())
-            .map_or(Value::Null, Value::of_part),
-        value
-            .as_ref()
-            .or(decoded.value.as_ref())
-            .map_or(Value::Null, Value::of_part),
+        key.map_or(Value::Null, Value::of_part),
+        value.map_or(Value::Null, Value::of_part),
         Value::Headers,
         Value::Text(record.topic.into()),
         Value::Integer(record.partition.into()),
@@ -68,20 +69,24 @@ pub(super) fn matches(node: &Node, decoded: &DecodedRecord<'_>) -> Result<bool, 
         Value::Timestamp(record.timestamp),
     ];
     let mut evaluation = Evaluation {
-        parts: [decoded.key.as_ref(), decoded.value.as_ref()],
+        parts: [key, value],
         headers: &record.headers,
         header_bytes,
         variables,
         budget: Budget::for_bytes(bytes + header_bytes),
+        field_error: None,
     };
 
     let outcome = evaluation.test(node);
     evaluation.budget.spend(0)?;
-    Ok(outcome == Some(true))
+    if outcome == Some(true) {
+        return Ok(true);
+    }
+    evaluation.field_error.map_or(Ok(false), Err)
 }
 
-/// Decodes a Protobuf message again, with the fields that are not displayed because they hold their implicit default.
-fn with_defaults<'a>(part: Option<&Decoded<'a>>) -> Result<Option<Decoded<'a>>, CodecError> {
+/// Decodes a Protobuf message again, with its types and the fields that hold their implicit default.
+fn for_filter<'a>(part: Option<&Decoded<'a>>) -> Result<Option<Decoded<'a>>, CodecError> {
     let Some(Decoded {
         bytes,
         protobuf: Some(message),
@@ -91,10 +96,13 @@ fn with_defaults<'a>(part: Option<&Decoded<'a>>) -> Result<Option<Decoded<'a>>, 
         return Ok(None);
     };
 
-    let text = message
-        .text_with_defaults()
+    let (text, marks) = message
+        .text_for_filter()
         .map_err(|_| CodecError::OverBudget)?;
-    Ok(Some(Decoded::new(bytes, text.into(), Format::Schema)))
+    Ok(Some(Decoded {
+        marks,
+        ..Decoded::new(bytes, text.into(), Format::Schema)
+    }))
 }
 
 impl<'a> Evaluation<'a> {
@@ -119,6 +127,7 @@ impl<'a> Evaluation<'a> {
             Node::Bool(value) => Value::Bool(*value),
             Node::Number(text) => Value::Number(text),
             Node::Text(text) => Value::Text(text.into()),
+            Node::Time(scale, nanos) => Value::Time(*scale, *nanos),
             Node::List(items) => Value::List(items),
             Node::Variable(index) => self.variables.get(*index)?.clone(),
             Node::Not(operand) => Value::Bool(!self.test(operand)?),
@@ -170,13 +179,7 @@ impl<'a> Evaluation<'a> {
             Operator::Order(holds) => {
                 let left = self.value(left)?;
                 let right = self.value(right)?;
-                Some(holds(match (left.number(), right.number()) {
-                    (Some(left), Some(right)) => left.compare(&right),
-                    _ => match self.compare_times(&left, &right) {
-                        Some(ordering) => ordering,
-                        None => left.text()?.cmp(right.text()?),
-                    },
-                }))
+                self.compare(&left, &right).map(holds)
             }
             Operator::Text(holds) => {
                 Some(holds(self.value(left)?.text()?, self.value(right)?.text()?))
@@ -190,10 +193,51 @@ impl<'a> Evaluation<'a> {
         let left = self.without_branch_name(left.clone());
         let right = self.without_branch_name(right.clone());
 
-        match self.compare_times(&left, &right) {
-            Some(ordering) => Some(ordering.is_eq()),
-            None => left.equals(&right),
+        if let Some(ordering) = self.compare_times(&left, &right) {
+            return Some(ordering.is_eq());
         }
+
+        let has_structure = matches!(left, Value::Raw(_)) || matches!(right, Value::Raw(_));
+        match (left.text(), right.text()) {
+            (Some(left), Some(right)) if has_structure && left != right => {
+                with_stack(|| self.equal_elements(left, right))
+            }
+            _ => left.equals(&right),
+        }
+    }
+
+    /// Compares two lists or objects by their elements, so that the order of members and the form of numbers do not count.
+    fn equal_elements(&mut self, left: &str, right: &str) -> Option<bool> {
+        self.budget.spend(left.len() + right.len()).ok()?;
+        let Some(pairs) = json::pairs(left, right) else {
+            return Some(false);
+        };
+
+        self.budget.spend(size_of_val(&pairs[..])).ok()?;
+        all(pairs
+            .into_iter()
+            .map(|(left, right)| self.equals(&Value::of_json(left), &Value::of_json(right))))
+    }
+
+    fn compare(&self, left: &Value<'_>, right: &Value<'_>) -> Option<Ordering> {
+        if let Some(ordering) = self.compare_times(left, right) {
+            return Some(ordering);
+        }
+        if let (Some(left), Some(right)) = (left.number(), right.number()) {
+            return Some(left.compare(&right));
+        }
+        if let (Value::Bool(left), Value::Bool(right)) = (left, right) {
+            return Some(left.cmp(right));
+        }
+
+        // A timestamp's text sorts like its time, so it can be compared with "2026-11". A duration's text does not.
+        if matches!(
+            self.time(left).or_else(|| self.time(right)),
+            Some((Scale::Duration, _))
+        ) {
+            return None;
+        }
+        Some(left.text()?.cmp(right.text()?))
     }
 
     /// Compares a time with another time, or with text such as `2026-01-01`. A number in quotes remains a number.
@@ -214,9 +258,14 @@ impl<'a> Evaluation<'a> {
     fn time(&self, value: &Value<'_>) -> Option<(Scale, i128)> {
         match value {
             Value::Timestamp(millis) => Some(TimeType::Timestamp(MILLISECOND).time(*millis)),
+            Value::Time(scale, nanos) => Some((*scale, *nanos)),
             Value::Number(number) => match self.mark(number)? {
                 Mark::Count(kind) => Some(kind.time(number.parse().ok()?)),
-                Mark::Branch => None,
+                _ => None,
+            },
+            Value::Text(text) => match self.mark(text)? {
+                Mark::TimeText(scale) => Some((scale, scale.parse(text)?)),
+                _ => None,
             },
             _ => None,
         }
@@ -266,15 +315,33 @@ impl<'a> Evaluation<'a> {
     }
 
     fn element(&mut self, container: &Value<'a>, index: &Value<'a>) -> Option<Value<'a>> {
-        let json = match (container, index) {
-            (&Value::Raw(object), Value::Text(name)) => json::member(object, name),
-            (&Value::Raw(list), Value::Number(index)) => {
+        let found = match (container, index) {
+            (&Value::Raw(object), Value::Text(name)) => self.field(object, name),
+            (&Value::Raw(list), Value::Number(index)) if list.starts_with('[') => {
                 json::items(list)?.into_iter().nth(index.parse().ok()?)
             }
+            // The keys of a Protobuf map are displayed as strings, whatever their type.
+            (&Value::Raw(map), Value::Number(key)) => json::member(map, key),
+            (&Value::Raw(map), Value::Bool(key)) => json::member(map, &key.to_string()),
             (Value::Headers, Value::Text(wanted)) => return self.header(wanted),
             _ => None,
         };
-        json.map(Value::of_json)
+        found.map(Value::of_json)
+    }
+
+    /// Finds a member by its displayed name, or else by its name in the `.proto` file.
+    fn field(&mut self, object: &'a str, name: &str) -> Option<&'a str> {
+        if let Some(found) = json::member(object, name) {
+            return Some(found);
+        }
+
+        let (part, position) = self.locate(object)?;
+        if self.field_error.is_none() && part.marks.value(position) == Some(Mark::UndecodedAny) {
+            self.field_error = part.field_error();
+        }
+
+        let field = part.marks.message(position)?.get_field_by_name(name)?;
+        json::member(object, field.json_name())
     }
 
     fn header(&self, wanted: &str) -> Option<Value<'a>> {
@@ -305,6 +372,7 @@ impl<'a> Evaluation<'a> {
             | Value::Bool(_)
             | Value::Integer(_)
             | Value::Timestamp(_)
+            | Value::Time(..)
             | Value::Number(_)
             | Value::Text(_) => return None,
         };
@@ -322,6 +390,7 @@ impl<'a> Evaluation<'a> {
             | Value::Bool(_)
             | Value::Integer(_)
             | Value::Timestamp(_)
+            | Value::Time(..)
             | Value::List(_) => 0,
         };
         self.budget.spend(bytes).ok()
@@ -358,7 +427,12 @@ impl<'a> Value<'a> {
             Self::Timestamp(millis) => Decimal::parse(&millis.to_string()),
             Self::Number(text) => Decimal::parse(text),
             Self::Text(text) => Decimal::parse(text),
-            Self::Null | Self::Bool(_) | Self::Raw(_) | Self::List(_) | Self::Headers => None,
+            Self::Null
+            | Self::Bool(_)
+            | Self::Time(..)
+            | Self::Raw(_)
+            | Self::List(_)
+            | Self::Headers => None,
         }
     }
 
@@ -370,6 +444,7 @@ impl<'a> Value<'a> {
             | Self::Bool(_)
             | Self::Integer(_)
             | Self::Timestamp(_)
+            | Self::Time(..)
             | Self::Number(_)
             | Self::List(_)
             | Self::Headers => None,

@@ -92,7 +92,9 @@ impl Selection {
     }
 
     fn matches(&self, record: &DecodedRecord<'_>) -> Result<bool, CodecError> {
-        if self.search.as_ref().is_some_and(|it| !it.matches(record)) {
+        if let Some(search) = &self.search
+            && !search.test(record)?
+        {
             return Ok(false);
         }
 
