@@ -8,6 +8,7 @@ mod range;
 mod selector;
 mod share;
 mod topics;
+mod undecoded;
 
 use crate::failure::{Code, OrCode as _};
 use crate::global_options::GlobalOptions;
@@ -194,6 +195,11 @@ pub async fn run(common: &GlobalOptions, mut args: ConsumeArgs) -> anyhow::Resul
                 since = Instant::now();
                 continue;
             }
+            // Ctrl-C ends this loop without a final count.
+            () = tokio::time::sleep(UNDECODED_REPORT_DELAY), if selector.undecoded.has_unreported() => {
+                selector.undecoded.report();
+                continue;
+            }
             error = timeouts::wait_until_unreachable(common, &admin, since, source) => return Err(error),
         };
 
@@ -254,6 +260,9 @@ async fn next(
 /// How often a consumer that is waiting for records checks whether it, or the rest of its group, has reached the end
 /// offsets.
 const END_CHECK_INTERVAL: std::time::Duration = std::time::Duration::from_millis(200);
+
+/// How long a search waits for the next record before it prints its count of undecoded records.
+const UNDECODED_REPORT_DELAY: std::time::Duration = std::time::Duration::from_secs(1);
 
 struct Printer {
     format: Format,

@@ -1,11 +1,14 @@
 //! Chooses the records that `raftline consume` prints, and decodes them with their schemas.
 
 use super::ConsumeArgs;
+use super::undecoded::UndecodedCount;
 use crate::failure::{Code, OrCode as _};
 use crate::schema::codec::{SchemaReader, sorted_fields};
 use anyhow::Context as _;
 use raftline_client::{Admin, ConsumedRecord};
-use raftline_codec::{DecodedRecord, Filter, Format, Language, Record, Search, schema_id};
+use raftline_codec::{
+    CodecError, DecodedRecord, Filter, Format, Language, Record, Search, schema_id,
+};
 
 pub(super) struct Selector {
     schemas: SchemaReader,
@@ -15,6 +18,7 @@ pub(super) struct Selector {
     value_format: Format,
     has_schemas: bool,
     exports: bool,
+    pub(super) undecoded: UndecodedCount,
 }
 
 pub(super) enum Selection {
@@ -34,12 +38,13 @@ impl Selector {
             value_format: args.value_decoder.map_or(Format::Auto, Format::from),
             has_schemas: args.schema,
             exports: args.export,
+            undecoded: UndecodedCount::default(),
         }
     }
 
     pub(super) async fn select(&mut self, record: ConsumedRecord) -> anyhow::Result<Selection> {
         if self.filter.is_some() || self.search.is_some() || self.exports {
-            let decoded = self.decode(&record).await?;
+            let mut decoded = self.decode(&record).await?;
 
             // With --schema, an undecodable record is reported even if it does not match.
             let is_undecoded = decoded
@@ -50,12 +55,32 @@ impl Selector {
                 && is_undecoded
                 && self.schemas.read(record.clone()).await?.is_none()
             {
+                self.undecoded
+                    .add(&record, "the value cannot be decoded with a schema");
                 return Ok(Selection::Unreadable);
             }
 
-            let Some(decoded) = self.matching(decoded)? else {
-                return Ok(Selection::Unmatched);
-            };
+            match self.matches(&mut decoded) {
+                Ok(true) => {}
+                Ok(false) => {
+                    if let Some(cause) = self.decoding_failure(&decoded) {
+                        self.undecoded.add(&record, &cause);
+                    }
+                    return Ok(Selection::Unmatched);
+                }
+                Err(CodecError::Undecodable(cause)) => {
+                    self.undecoded.add(&record, &cause);
+                    return Ok(Selection::Unmatched);
+                }
+                Err(error) => {
+                    let advice = format!(
+                        "--filter is too complex for offset {} of {}/{}",
+                        record.offset, record.topic, record.partition
+                    );
+                    return Err(error).context(advice).or_code(Code::InvalidArgument);
+                }
+            }
+
             if self.exports {
                 let value = Some(decoded.to_line().into());
                 return Ok(Selection::Printed(ConsumedRecord {
@@ -119,30 +144,15 @@ impl Selector {
         Ok(decoded)
     }
 
-    fn matching<'a>(
-        &self,
-        mut decoded: DecodedRecord<'a>,
-    ) -> anyhow::Result<Option<DecodedRecord<'a>>> {
-        if let Some(filter) = &self.filter {
-            let Record {
-                topic,
-                partition,
-                offset,
-                ..
-            } = &decoded.record;
-            let advice =
-                || format!("--filter is too complex for offset {offset} of {topic}/{partition}");
-            if !filter
-                .matches(&decoded)
-                .with_context(advice)
-                .or_code(Code::InvalidArgument)?
-            {
-                return Ok(None);
-            }
+    fn matches(&self, decoded: &mut DecodedRecord<'_>) -> Result<bool, CodecError> {
+        if let Some(filter) = &self.filter
+            && !filter.matches(decoded)?
+        {
+            return Ok(false);
         }
 
         let Some(search) = &self.search else {
-            return Ok(Some(decoded));
+            return Ok(true);
         };
 
         // The text may span several fields, so they must be in the order in which --schema prints them.
@@ -155,6 +165,31 @@ impl Selector {
         {
             value.text = sorted.into();
         }
-        Ok(search.matches(&decoded).then_some(decoded))
+        search.test(decoded)
+    }
+
+    /// Returns the reason why the record's value or key was searched as plain bytes.
+    fn decoding_failure(&self, decoded: &DecodedRecord<'_>) -> Option<String> {
+        for (part, format) in [
+            (&decoded.value, self.value_format),
+            (&decoded.key, self.key_format),
+        ] {
+            let Some(part) = part else {
+                continue;
+            };
+            if let Some(error) = &part.error {
+                return Some(error.to_string());
+            }
+
+            if format == Format::Auto
+                && part.schema_id.is_none()
+                && let Some(id) = schema_id(part.bytes)
+                && decoded.record.schema_ids().any(|wanted| wanted == id)
+            {
+                return Some(format!("schema {id} is not available"));
+            }
+        }
+
+        None
     }
 }

@@ -8,6 +8,8 @@ use raftline_proto::ids::NodeId;
 use raftline_tests::cluster::Cluster;
 use raftline_wait::eventually;
 use serde_json::Value;
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 
@@ -284,6 +286,28 @@ pub fn error_message(stderr: &str, code: &str) -> String {
 pub fn error_of(stderr: &str) -> Value {
     let last = stderr.lines().last().unwrap_or_default();
     last.parse::<Value>().unwrap_or_default()["error"].clone()
+}
+
+/// Sends a request to the console of the broker with this data directory. Returns the response's body, with the HTTP
+/// status as one more field.
+pub fn console_request(data_dir: &Path, method: &str, view: &str, body: &str) -> Value {
+    let address = std::fs::read_to_string(data_dir.join("http.addr")).unwrap();
+    let address = address.trim();
+    let request = format!(
+        "{method} /console/api/{view} HTTP/1.0\r\nHost: {address}\r\n\
+         Content-Type: application/json\r\nContent-Length: {}\r\n\r\n{body}",
+        body.len()
+    );
+
+    let mut stream = TcpStream::connect(address).unwrap();
+    let mut response = String::new();
+    stream.write_all(request.as_bytes()).unwrap();
+    stream.read_to_string(&mut response).unwrap();
+
+    let (head, body) = response.split_once("\r\n\r\n").expect(&response);
+    let mut answer: Value = body.parse().expect(&response);
+    answer["status"] = head.split(' ').nth(1).unwrap().parse().unwrap();
+    answer
 }
 
 /// Returns the first line of `text` that contains `part`.

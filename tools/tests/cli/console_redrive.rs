@@ -1,12 +1,10 @@
 //! Redrives in the console and the CLI, across recreated topics, a failover, a restore and an upgrade.
 
 use crate::common::three::ThreeBrokers;
-use crate::common::{Broker, eventually_contains};
+use crate::common::{Broker, console_request, eventually_contains};
 use crate::released_data::start_on;
 use raftline_wait::eventually;
 use serde_json::{Value, json};
-use std::io::{Read as _, Write as _};
-use std::net::TcpStream;
 use std::path::PathBuf;
 use std::time::UNIX_EPOCH;
 
@@ -74,26 +72,13 @@ impl Page {
         });
     }
 
-    /// Returns the response's body, with the HTTP status as one more field.
     fn request(&self, method: &str, view: &str, body: &str) -> Value {
-        let address = std::fs::read_to_string(self.data_dir.join("http.addr")).unwrap();
-        let address = address.trim();
-        let request = format!(
-            "{method} /console/api/{view}?{} HTTP/1.0\r\nHost: {address}\r\n\
-             Content-Type: application/json\r\nContent-Length: {}\r\n\r\n{body}",
-            self.query,
-            body.len()
-        );
-
-        let mut stream = TcpStream::connect(address).unwrap();
-        let mut response = String::new();
-        stream.write_all(request.as_bytes()).unwrap();
-        stream.read_to_string(&mut response).unwrap();
-
-        let (head, body) = response.split_once("\r\n\r\n").expect(&response);
-        let mut answer: Value = body.parse().expect(&response);
-        answer["status"] = words(head)[1].parse().unwrap();
-        answer
+        console_request(
+            &self.data_dir,
+            method,
+            &format!("{view}?{}", self.query),
+            body,
+        )
     }
 }
 

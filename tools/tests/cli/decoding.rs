@@ -1,6 +1,7 @@
 //! Tests that records keep their meaning when they are read from other tools' files, displayed and searched.
 
-use crate::common::Broker;
+use crate::common::{Broker, console_request};
+use raftline_wait::eventually;
 use serde_json::{Value, json};
 
 const AVRO: &str = r#"{"type":"record","name":"Payment","fields":[{"name":"id","type":"long"},
@@ -148,4 +149,62 @@ fn an_exported_union_keeps_its_branch() {
 
     let expected = json!({ "id": 1, "at": 1_795_336_200_000_i64, "paid": null, "note": null });
     assert_eq!(decoded(&broker, "p.avsc"), [expected.clone(), expected]);
+}
+
+#[test]
+fn a_search_sees_past_an_odd_field_and_counts_undecoded_records() {
+    let broker = Broker::start();
+    let schema = r#"syntax = "proto3"; import "google/protobuf/any.proto"; import "google/protobuf/duration.proto";
+        message Job { int32 job_id = 1; google.protobuf.Any detail = 2; google.protobuf.Duration took = 3; }"#;
+    create(&broker, "j.proto", schema);
+
+    let odd = r#"{"jobId":1,"detail":{"@type":"x/other.Refund","@value":"CAE="},"took":"9s"}"#;
+    let plain = r#"{"jobId":2,"took":"100s"}"#;
+    run(
+        &broker,
+        "produce j.proto --schema j.proto",
+        &format!("{odd}\n{plain}\n"),
+    );
+
+    for (filter, expected) in [("value.job_id==1", odd), ("value.took>'20s'", plain)] {
+        let [found, warnings] = run(
+            &broker,
+            &format!("consume j.proto --until-end --schema --filter {filter}"),
+            "",
+        );
+        assert_eq!(found.trim_end(), expected);
+        assert!(!warnings.contains("decoded"), "{warnings}");
+    }
+
+    // A message that ends inside a field, and one with the unknown schema 99.
+    let broken = "{\"value_base64\":\"AAAAAAEACA==\"}\n{\"value_base64\":\"AAAAAGMA\"}\n";
+    run(&broker, "produce j.proto --json", broken);
+
+    for (options, count) in [
+        ("--filter value.jobId==2", 2),
+        ("--filter value.jobId==2 --group g", 2),
+        ("--filter value.jobId==2 --schema --skip-unreadable", 2),
+        ("--filter value.detail.id==1", 3),
+        ("--search absent", 3),
+    ] {
+        let [_, warnings] = run(
+            &broker,
+            &format!("consume j.proto --until-end {options}"),
+            "",
+        );
+        let expected = format!("warning: {count} records could not be decoded");
+        assert!(warnings.contains(&expected), "{options}: {warnings}");
+    }
+
+    let view = "messages?name=j.proto&ranges=0:0:4&condition=value.job_id%3D%3D1";
+    let slice = eventually("one request to scan all records", || {
+        let slice = console_request(&broker.data().join("data"), "GET", view, "");
+        if slice["scans"][0]["next"] == 4 {
+            Ok(slice)
+        } else {
+            Err(slice)
+        }
+    });
+    assert_eq!(slice["rows"][0]["shown_value"]["text"], odd);
+    assert_eq!(slice["scans"][0]["undecoded"], 2, "{slice}");
 }

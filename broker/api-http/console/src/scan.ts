@@ -26,7 +26,7 @@ interface Lane {
   span: number;
   /** The best rank that an unread record of this lane is expected to have. */
   frontier: number;
-  window?: { from: number; next: number; upTo: number; requests: number; matches: number; rank?: number };
+  window?: { from: number; next: number; upTo: number; requests: number; matches: number; undecoded: number; rank?: number };
 }
 
 export class Scan {
@@ -36,6 +36,8 @@ export class Scan {
   readonly failures = new Map<number, string>();
   /** The reason why some record was not fully searched. */
   warning: string | null = null;
+  /** The number of records that did not match and were not fully searched. */
+  undecoded = 0;
   offsetsRead = 0;
   offsetsTotal = 0;
   /** The partitions whose failure is that their leader did not report its offsets. */
@@ -77,6 +79,7 @@ export class Scan {
     if (only != null && only >= rows.length) throw new Error(`The topic has no partition ${only}.`);
     if (id !== this.topicId) {
       [this.topicId, this.found, this.lanes, this.offsetsRead, this.offsetsTotal] = [id, [], [], 0, 0];
+      [this.warning, this.undecoded] = [null, 0];
       this.ends.clear();
     }
     const added: Lane[] = [];
@@ -116,7 +119,7 @@ export class Scan {
     }
     const ranges = [...chosen.values()].map((lane) => {
       const from = this.isBackwards ? Math.max(lane.from, lane.upTo - lane.span) : lane.from;
-      lane.window ??= { from, next: from, upTo: Math.min(lane.upTo, from + lane.span), requests: 0, matches: 0 };
+      lane.window ??= { from, next: from, upTo: Math.min(lane.upTo, from + lane.span), requests: 0, matches: 0, undecoded: 0 };
       return `${lane.partition}:${lane.window.next}:${lane.window.upTo}`;
     });
     const { name, search: filter, condition, transactions, formats } = this.options;
@@ -145,10 +148,14 @@ export class Scan {
     return this.isBackwards ? -value : value;
   }
 
-  private advance(lane: Lane, { next, is_at_end, times, error, warning }: ScanProgress): void {
+  private advance(lane: Lane, { next, is_at_end, times, error, warning, undecoded }: ScanProgress): void {
     this.warning ??= warning;
+    // During an upgrade, an older broker reports only that there was such a record.
+    const count = (undecoded as number | undefined) ?? (warning ? 1 : 0);
+    this.undecoded += count;
 
     const window = lane.window!;
+    window.undecoded += count;
     if (error) {
       this.failures.set(lane.partition, error);
       this.unanswered.delete(lane.partition);
@@ -168,6 +175,7 @@ export class Scan {
 
       if (this.isBackwards) {
         this.offsetsRead -= reached - window.from;
+        this.undecoded -= window.undecoded;
         this.found = this.found.filter(
           (it) => it.partition !== lane.partition || it.offset < window.from || it.offset >= reached,
         );

@@ -500,7 +500,11 @@ error: string | null,
 /**
  * The reason why a record was not fully searched, so that matches may be missing.
  */
-warning: string | null, };
+warning: string | null,
+/**
+ * The number of records that did not match and were not fully searched.
+ */
+undecoded: number, };
 
 /**
  * The response to a registration.

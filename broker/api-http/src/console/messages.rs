@@ -42,6 +42,8 @@ struct ScanProgress {
     error: Option<String>,
     /// The reason why a record was not fully searched, so that matches may be missing.
     warning: Option<String>,
+    /// The number of records that did not match and were not fully searched.
+    undecoded: u64,
 }
 
 struct RangeScan {
@@ -263,7 +265,10 @@ impl RangeScan {
                         self.rows.push(row);
                     }
                     Ok(None) => {}
-                    Err(why) => self.progress.warning = Some(why),
+                    Err(why) => {
+                        self.progress.warning = Some(why);
+                        self.progress.undecoded += 1;
+                    }
                 }
 
                 let time = record.timestamp.0;

@@ -145,8 +145,10 @@ export function Messages({ name, topic, columns }: Props) {
       <Problem
         text={failure && `${plural(scan.failures.size, "partition")} could not be read. Partition ${failure[0]}: ${failure[1]}.`}
       />
-      {scan.warning ? (
-        <Note>Some messages were not fully searched: {scan.warning}.</Note>
+      {scan.undecoded > 0 ? (
+        <Note>
+          {plural(scan.undecoded, "message")} could not be decoded or fully searched: {scan.warning}.
+        </Note>
       ) : (
         undecoded && <Note>Some values are not decoded: {undecoded}.</Note>
       )}
