@@ -104,11 +104,9 @@ impl CsvArgs {
     fn value(&self, row: &Row, columns: &[Column], codec: Option<&Codec>) -> anyhow::Result<Bytes> {
         let place = |column: &Column| format!("line {}, column `{}`", row.line, column.heading);
         let mut members = Vec::new();
-        let mut sources = Vec::new();
         for column in columns {
             if let Some(value) = column.json(row, self).with_context(|| place(column))? {
                 members.push(format!("{}:{value}", json!(column.name)));
-                sources.push(column);
             }
         }
 
@@ -120,14 +118,7 @@ impl CsvArgs {
         codec
             .encode(object.as_bytes())
             .map(Bytes::from)
-            .with_context(|| {
-                // Protobuf's errors name no field. Its fields are optional, so each can be tried alone.
-                let fits = |member: &str| codec.encode(format!("{{{member}}}").as_bytes()).is_ok();
-                match members.iter().position(|member| !fits(member)) {
-                    Some(index) if fits("") => place(sources[index]),
-                    _ => format!("line {}", row.line),
-                }
-            })
+            .with_context(|| format!("line {}", row.line))
     }
 }
 
