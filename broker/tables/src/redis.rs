@@ -5,8 +5,8 @@
 //! the resulting keys and elements. The two rules of [`crate::tables`] keep its answers linearizable.
 //!
 //! Suggested reading order: `cell`, `sorted_cells`, `store` and `record` (the data); `database`, [`commands`] and
-//! `execution` (one request); `leader` and `watches` (writes); `upkeep` (expiry and garbage); `change_list`,
-//! `transfer` and [`split`] (splits); `feeds` and `waiters` (pub/sub and blocking); [`limits`].
+//! `execution` (one request); `leader` and `watches` (writes); `removals` and `upkeep` (large removals, expiry and
+//! garbage); `change_list`, `transfer` and [`split`] (splits); `feeds` and `waiters` (pub/sub and blocking); [`limits`].
 
 pub mod commands;
 pub mod dump;
@@ -21,6 +21,7 @@ mod expiries;
 mod feeds;
 mod leader;
 mod record;
+mod removals;
 mod script_cache;
 mod setbacks;
 mod slot_traffic;
@@ -68,6 +69,7 @@ use raftline_shard::topic_configs::regions::RegionMap;
 use raftline_shard::topic_configs::tables::{TableKind, quota_bytes};
 use raftline_shard::types::RequestId;
 use record::RegionUpdate;
+use removals::Removals;
 use setbacks::Setbacks;
 use transfer::SplitRestart;
 
@@ -92,6 +94,7 @@ pub struct Region {
     quota_bytes: u64,
     memory: MemoryShare,
     changes: ChangeList,
+    removals: Removals,
     page_bytes: u64,
     /// `None` in a build without Lua, and while a script runs.
     engine: Option<Box<dyn ScriptEngine>>,
@@ -151,6 +154,7 @@ impl Region {
             quota_bytes: quota_bytes(&BTreeMap::new()),
             memory: MemoryShare::new(memory),
             changes: ChangeList::default(),
+            removals: Removals::default(),
             page_bytes: limits::PAGE_BYTES,
             engine: None,
             scripts: ScriptCache::new(limits::SCRIPT_CACHE_BYTES),
@@ -266,7 +270,7 @@ impl Region {
 
     /// Appends the changes that the database has collected. Returns false if there were none.
     fn append_changes(&mut self, now: Now, outputs: &mut RegionOutputs) -> bool {
-        let Some((leader, changes)) = self
+        let Some((leader, mut changes)) = self
             .leader
             .as_mut()
             .and_then(|it| Some((it, self.db.seal()?)))
@@ -275,9 +279,15 @@ impl Region {
         };
 
         self.feeds.note_changes(&changes, &self.db.store);
+        for list in removals::extract_lists(&mut changes) {
+            outputs.push(Output::Append {
+                records: leader.plan(list),
+            });
+        }
         outputs.push(Output::Append {
             records: leader.plan(changes),
         });
+
         self.account_memory();
         self.schedule_upkeep(now);
         true
@@ -291,9 +301,10 @@ impl Region {
     }
 
     fn account_memory(&mut self) {
+        let retained_bytes = self.leader.as_ref().map_or(0, RegionLeader::retained_bytes);
         self.memory.set(
             self.db.store.bytes(),
-            self.db.store.index_bytes(),
+            self.db.store.index_bytes() + self.removals.bytes() + retained_bytes,
             self.changes.bytes(),
         );
     }
@@ -312,6 +323,7 @@ impl State for Region {
                     self.memory.check_replica()?;
                 }
             }
+            RegionUpdate::Removal(id, step) => self.commit_removal_step(id, &step),
             RegionUpdate::Summary(summary) => {
                 let is_exact = summary.digest == self.digest();
                 self.integrity = if is_exact {
@@ -344,12 +356,13 @@ impl State for Region {
     }
 
     fn clear(&mut self) {
-        let is_sharded = self.db.is_sharded;
-        self.db = Database::default();
-        self.db.is_sharded = is_sharded;
+        let before = core::mem::take(&mut self.db);
+        self.db.is_sharded = before.is_sharded;
+        self.db.allows_large_removals = before.allows_large_removals;
 
         self.integrity = Integrity::Exact;
         self.changes.clear();
+        self.removals = Removals::default();
     }
 }
 
@@ -430,9 +443,19 @@ impl Machine for Region {
 
     fn apply(&mut self, now: Now, record: &RegionRecord, outputs: &mut RegionOutputs) {
         self.changes.push(record);
-        if let (Some(leader), RegionUpdate::Summary(summary)) = (&mut self.leader, &record.0) {
-            leader.commit(summary, outputs);
-            self.deliver_events(now, outputs);
+
+        match &record.0 {
+            RegionUpdate::Change(_) => {}
+            RegionUpdate::Removal(id, step) => {
+                self.commit_removal_step(*id, step);
+                self.schedule_upkeep(now);
+            }
+            RegionUpdate::Summary(summary) => {
+                if let Some(leader) = &mut self.leader {
+                    leader.commit(summary, outputs);
+                }
+                self.deliver_events(now, outputs);
+            }
         }
     }
 
@@ -470,8 +493,11 @@ impl Machine for Region {
         upkeep_at.into_iter().chain(self.feeds.deadline()).min()
     }
 
-    /// Notes the setbacks after which the leader must check the region's slots and keys; see `setbacks`.
+    /// Notes the feature level, and the setbacks after which the leader must check the region's slots and keys; see
+    /// `setbacks`.
     fn history_changed(&mut self, _: Now, history: &LogHistory, _: &mut RegionOutputs) {
+        self.db.allows_large_removals = history.feature_level() >= limits::LARGE_REMOVALS_LEVEL;
+
         self.setbacks.note(history);
         if self.awaits_repair()
             && let Some(leader) = &mut self.leader

@@ -16,6 +16,7 @@ mod large;
 mod lock_command;
 mod locks;
 pub mod redis;
+mod redis_limits;
 mod redis_monitoring;
 mod redis_workers;
 mod transfer;

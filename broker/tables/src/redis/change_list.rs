@@ -3,7 +3,7 @@
 
 use super::cell::{Cell, CollectionId};
 use super::limits::CHANGE_LIST_BYTES_MAX;
-use super::record::{RegionRecord, RegionUpdate};
+use super::record::{CellChange, RegionRecord, RegionUpdate};
 use alloc::collections::VecDeque;
 use core::ops::Range;
 
@@ -81,17 +81,20 @@ impl ChangeList {
                 self.has_gap = false;
                 self.restart();
             }
-            RegionUpdate::Summary(_) => {}
-            RegionUpdate::Change(change) => {
-                self.sequence += 1;
-                if self
-                    .slots
-                    .as_ref()
-                    .is_some_and(|it| it.contains(&change.collection.slot_of(&change.cell)))
-                {
-                    self.list(change.collection, change.cell.clone());
-                }
-            }
+            RegionUpdate::Summary(_) | RegionUpdate::Removal(..) => {}
+            RegionUpdate::Change(change) => self.push_change(change),
+        }
+    }
+
+    /// Adds the next committed change. Those of a large removal have no records of their own.
+    pub fn push_change(&mut self, change: &CellChange) {
+        self.sequence += 1;
+        if self
+            .slots
+            .as_ref()
+            .is_some_and(|it| it.contains(&change.collection.slot_of(&change.cell)))
+        {
+            self.list(change.collection, change.cell.clone());
         }
     }
 

@@ -3,12 +3,14 @@
 
 use super::cell::{Cell, CollectionId, KeyInfo, Kind, database_of, hash};
 use super::record::{Cause, CellChange, RegionSummary};
+use super::removals::{RemovalId, RemovalStep};
 use super::store::{Collection, RegionStore};
 use super::transfer::SplitRestart;
 use super::watches::Watches;
 use crate::tables::limits::{CHANGE_BYTES_MAX, ENTRY_OVERHEAD_BYTES};
 use crate::tables::work::{WorkExceeded, WorkMeter};
 use alloc::borrow::Cow;
+use alloc::collections::BTreeSet;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::mem;
@@ -74,6 +76,11 @@ impl From<String> for Failure {
 pub(super) const WRONG_TYPE: Failure =
     Failure::fixed("WRONGTYPE Operation against a key holding the wrong kind of value");
 
+const REMOVAL_TOO_LARGE: Failure = Failure::Limit(Cow::Borrowed(
+    "ERR nothing was changed, because one command or transaction may remove at most 10 MiB until the cluster's \
+     upgrade is finalized. Run `raftline cluster upgrade finalize`, or remove fewer elements at a time",
+));
+
 /// A store with its changes that have not been logged yet.
 #[derive(Debug, Default)]
 pub(super) struct Database {
@@ -88,6 +95,8 @@ pub(super) struct Database {
     pub expiry_horizon: i64,
     /// Whether the table can have several regions. It then has only database 0.
     pub is_sharded: bool,
+    /// Whether the cluster has reached [`LARGE_REMOVALS_LEVEL`](super::limits::LARGE_REMOVALS_LEVEL).
+    pub allows_large_removals: bool,
     /// A restart of a split that has not been reported yet.
     pub split_restart: Option<SplitRestart>,
     random: u64,
@@ -96,6 +105,8 @@ pub(super) struct Database {
     sealed: RegionSummary,
     /// The cost of the pending changes before the current step.
     step_start: u64,
+    /// The cost of the current step's deletions that do not count against its limit.
+    exempt_cost: u64,
 }
 
 /// Changes that are logged in one batch.
@@ -109,12 +120,19 @@ pub(super) struct ChangeSet {
     pub summary: RegionSummary,
     /// Whether the changes affect keys without naming them, as a flush does.
     pub affects_all_keys: bool,
+    /// Set if the deletions must be logged as a large removal: its id, and the summary before the changes.
+    pub large_removal: Option<(RemovalId, RegionSummary)>,
+    /// The records of large removals that follow the changes.
+    pub removal_steps: Vec<(RemovalId, RemovalStep)>,
+    /// The memory that a large removal holds until it commits. Other sets are too small to be counted.
+    pub retained_bytes: u64,
 }
 
 /// A state to which the pending changes can be undone.
 pub(super) struct Savepoint {
     changes: usize,
     cost: u64,
+    exempt_cost: u64,
     summary: RegionSummary,
 }
 
@@ -261,6 +279,32 @@ impl Database {
             .try_for_each(|cell| self.remove(open, cell.name()).map(drop))
     }
 
+    /// Replaces a key of any type with a set or sorted set of these distinct members.
+    pub fn store_members(
+        &mut self,
+        name: &[u8],
+        kind: Kind,
+        members: &[Cell],
+    ) -> Result<(), Failure> {
+        let cost: u64 = members
+            .iter()
+            .map(|member| member.cost() + name.len() as u64)
+            .sum();
+
+        // `SDIFFSTORE set set other` is a removal, however large its result.
+        if cost > CHANGE_BYTES_MAX
+            && let Ok(target) = self.open(name, kind)
+        {
+            return self.store_difference(target, members);
+        }
+
+        let mut target = self.replace(name, kind)?;
+        for member in members {
+            self.put(&mut target, member.name(), member.payload())?;
+        }
+        Ok(())
+    }
+
     pub fn set_string(
         &mut self,
         name: &[u8],
@@ -337,10 +381,13 @@ impl Database {
     pub fn change(&mut self, change: CellChange) -> bool {
         let old = self.store.apply(&change);
         let existed = old.is_some();
-        for cell in old.iter().chain([&change.cell]) {
-            self.work.add(CELL_CHANGE_UNITS);
-            self.work
-                .add_bytes(cell.name().len() + cell.payload().len());
+
+        // A deletion counts once, so that removing all of a region's cells stays within the limit of work.
+        if let Some(old) = &old {
+            self.count_indexing(old);
+        }
+        if !change.is_deletion {
+            self.count_indexing(&change.cell);
         }
 
         self.pending.inverses.push(match old {
@@ -350,6 +397,11 @@ impl Database {
         self.pending.cost += change.cost();
         self.pending.changes.push(change);
         existed
+    }
+
+    /// Adds a record that follows the pending changes. It cannot be undone before it is planned.
+    pub fn log_removal_step(&mut self, id: RemovalId, step: RemovalStep) {
+        self.pending.removal_steps.push((id, step));
     }
 
     /// Returns a pseudo-random number below `bound`, which must not be 0.
@@ -366,10 +418,31 @@ impl Database {
         self.watches = Watches::new(self.random);
     }
 
-    /// Starts a command or transaction, which may change [`CHANGE_BYTES_MAX`].
+    /// Starts a command or transaction, which may write [`CHANGE_BYTES_MAX`].
     pub fn begin_step(&mut self) {
         self.work.begin(self.store.bytes());
         self.step_start = self.pending.cost;
+        self.exempt_cost = 0;
+    }
+
+    /// Completes a step that will not be undone. After a large removal, no step may follow before [`Database::seal`].
+    pub fn end_step(&mut self) {
+        if self.exempt_cost == 0 || self.pending.cost - self.step_start <= CHANGE_BYTES_MAX {
+            return;
+        }
+
+        // Replicas apply the deletions after all writes, so a cell that was written again must not be listed.
+        let store = &self.store;
+        self.pending.changes.retain(|change| {
+            let cells = store.cells(change.collection);
+            !change.is_deletion
+                || cells
+                    .get(change.cell.position, change.cell.name())
+                    .is_none()
+        });
+
+        let id = RemovalId(self.random_below(usize::MAX) as u64);
+        self.pending.large_removal = Some((id, self.sealed.clone()));
     }
 
     pub const fn pending_cost(&self) -> u64 {
@@ -385,6 +458,7 @@ impl Database {
         Savepoint {
             changes: self.pending.changes.len(),
             cost: self.pending.cost,
+            exempt_cost: self.exempt_cost,
             summary: self.store.summary.clone(),
         }
     }
@@ -394,6 +468,7 @@ impl Database {
         Savepoint {
             changes,
             cost,
+            exempt_cost,
             summary,
         }: Savepoint,
     ) {
@@ -402,6 +477,7 @@ impl Database {
         }
         self.pending.changes.truncate(changes);
         self.pending.cost = cost;
+        self.exempt_cost = exempt_cost;
         self.store.summary = summary;
     }
 
@@ -428,7 +504,9 @@ impl Database {
     pub fn seal(&mut self) -> Option<ChangeSet> {
         let digest = self.store.digest();
         let summary = &mut self.store.summary;
-        if self.pending.changes.is_empty() && *summary == self.sealed {
+        let has_records =
+            !self.pending.changes.is_empty() || !self.pending.removal_steps.is_empty();
+        if !has_records && *summary == self.sealed {
             return None;
         }
 
@@ -452,10 +530,55 @@ impl Database {
     }
 
     fn change_within_limit(&mut self, change: CellChange) -> Result<bool, Failure> {
-        if self.pending.cost - self.step_start + change.cost() > CHANGE_BYTES_MAX {
-            return Err(Failure::ChangeTooLarge);
+        let counted_cost = self.pending.cost - self.step_start - self.exempt_cost;
+
+        if change.is_deletion && self.allows_large_removals {
+            self.exempt_cost += change.cost();
+        } else if counted_cost + change.cost() > CHANGE_BYTES_MAX {
+            return Err(if change.is_deletion {
+                REMOVAL_TOO_LARGE
+            } else {
+                Failure::ChangeTooLarge
+            });
         }
+
         Ok(self.change(change))
+    }
+
+    fn count_indexing(&self, cell: &Cell) {
+        self.work.add(CELL_CHANGE_UNITS);
+        self.work
+            .add_bytes(cell.name().len() + cell.payload().len());
+    }
+
+    /// Does the same as [`Database::store_members`] for at least one member, but logs only the members that differ.
+    fn store_difference(
+        &mut self,
+        mut target: OpenCollection<'_>,
+        members: &[Cell],
+    ) -> Result<(), Failure> {
+        self.work.spend(members.len())?;
+        for member in members {
+            let stored = self.content(&target).get(member.name());
+            if stored.map(Cell::payload) != Some(member.payload()) {
+                self.put(&mut target, member.name(), member.payload())?;
+            }
+        }
+
+        let kept: BTreeSet<&[u8]> = members.iter().map(Cell::name).collect();
+        let stored = self.content(&target).elements.iter();
+        let removed: Vec<Cell> = stored
+            .filter(|cell| !kept.contains(cell.name()))
+            .cloned()
+            .collect();
+        self.remove_all(&mut target, &removed)?;
+
+        let info = KeyInfo {
+            collection: target.key.as_ref().map(|(_, id)| *id),
+            expires_at: None,
+            epoch: self.store.epoch(),
+        };
+        self.set_key(target.name, info, &[])
     }
 
     fn create_collection(

@@ -158,6 +158,7 @@ impl Region {
             }
             Ok(queues) => {
                 self.db.notify_watches(&savepoint);
+                self.db.end_step();
                 if published.bytes > 0 {
                     self.publications.append(published);
                 }

@@ -28,11 +28,15 @@ pub(super) struct RegionLeader {
     settled: u64,
     planned: VecDeque<PlannedSet>,
     planned_bytes: u64,
+    /// The sum of the planned sets' [`ChangeSet::retained_bytes`].
+    retained_bytes: u64,
     held_answers: usize,
     /// For each hash of a key, the last change set that affects such a key. A read of other keys need not wait for it.
     last_changes: Vec<u64>,
     /// The last change set that affects all keys.
     last_global_change: u64,
+    /// The last change set with a record of a large removal.
+    last_removal_step: u64,
     /// The last change set that the current request has seen.
     seen: u64,
 }
@@ -41,6 +45,7 @@ pub(super) struct RegionLeader {
 struct PlannedSet {
     inverses: Vec<CellChange>,
     cost: u64,
+    retained_bytes: u64,
     /// The answers to send when the set commits.
     held: Vec<(RequestId, RegionAnswer, Proof)>,
 }
@@ -67,9 +72,11 @@ impl RegionLeader {
             settled: 0,
             planned: VecDeque::new(),
             planned_bytes: 0,
+            retained_bytes: 0,
             held_answers: 0,
             last_changes: vec![0; KEY_HASHES],
             last_global_change: 0,
+            last_removal_step: 0,
             seen: 0,
         }
     }
@@ -80,6 +87,14 @@ impl RegionLeader {
 
     pub const fn planned_bytes(&self) -> u64 {
         self.planned_bytes
+    }
+
+    pub const fn retained_bytes(&self) -> u64 {
+        self.retained_bytes
+    }
+
+    pub const fn has_planned_removal_steps(&self) -> bool {
+        self.last_removal_step > self.settled
     }
 
     pub const fn is_overloaded(&self) -> bool {
@@ -102,14 +117,19 @@ impl RegionLeader {
             cost,
             summary,
             affects_all_keys,
+            removal_steps,
+            retained_bytes,
+            ..
         } = set;
 
         self.planned.push_back(PlannedSet {
             inverses,
             cost,
+            retained_bytes,
             held: Vec::new(),
         });
         self.planned_bytes += cost;
+        self.retained_bytes += retained_bytes;
 
         let number = self.last_planned();
         for key in changes.iter().filter_map(CellChange::key) {
@@ -118,10 +138,17 @@ impl RegionLeader {
         if affects_all_keys {
             self.last_global_change = number;
         }
+        if !removal_steps.is_empty() {
+            self.last_removal_step = number;
+        }
 
+        let removal_updates = removal_steps
+            .into_iter()
+            .map(|(id, step)| RegionUpdate::Removal(id, step));
         changes
             .into_iter()
             .map(RegionUpdate::Change)
+            .chain(removal_updates)
             .chain([RegionUpdate::Summary(summary)])
             .map(RegionRecord)
             .collect()
@@ -156,20 +183,22 @@ impl RegionLeader {
 
     /// Completes the oldest change set.
     pub fn commit(&mut self, summary: &RegionSummary, outputs: &mut RegionOutputs) {
-        let Some(PlannedSet { cost, held, .. }) = self.planned.pop_front() else {
+        let Some(set) = self.planned.pop_front() else {
             return;
         };
         self.committed.clone_from(summary);
         self.settled += 1;
-        self.planned_bytes -= cost;
-        self.held_answers -= held.len();
-        outputs.extend(held.into_iter().map(response));
+        self.planned_bytes -= set.cost;
+        self.retained_bytes -= set.retained_bytes;
+        self.held_answers -= set.held.len();
+        outputs.extend(set.held.into_iter().map(response));
     }
 
     /// Undoes all planned changes, and fails the requests that wait for them.
     pub fn abort(&mut self, abort: Abort, db: &mut Database, outputs: &mut RegionOutputs) {
         self.settled = self.last_planned();
         self.planned_bytes = 0;
+        self.retained_bytes = 0;
         self.held_answers = 0;
 
         for PlannedSet { inverses, held, .. } in self.planned.drain(..).rev() {

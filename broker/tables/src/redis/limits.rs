@@ -59,6 +59,15 @@ pub const UPKEEP_PAUSE: Duration = Duration::from_millis(5);
 /// The pause after a step has failed. It is also the longest wait for an expiry, because the wall clock can change.
 pub const UPKEEP_RETRY: Duration = Duration::from_millis(500);
 
+/// The feature level from which a command or transaction may remove any number of keys and elements.
+pub const LARGE_REMOVALS_LEVEL: u32 = 17;
+
+/// The cost of the names in one list of a large removal. The tombstones of a list are logged in one batch.
+pub const REMOVAL_LIST_BYTES: u64 = 512 << 10;
+
+/// The longest key that those tombstones name. With longer ones, they might not fit into the batch.
+pub const SWEPT_KEY_BYTES_MAX: usize = 1024;
+
 /// The approximate size of one page of a split's copy.
 pub const PAGE_BYTES: u64 = 512 << 10;
 

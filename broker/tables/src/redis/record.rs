@@ -4,6 +4,7 @@
 
 use super::cell::{Cell, CollectionId, KeyInfo};
 use super::limits::DATABASES;
+use super::removals::{CellList, RemovalId, RemovalStep};
 use crate::tables::limits::ENTRY_OVERHEAD_BYTES;
 use alloc::format;
 use alloc::string::ToString;
@@ -23,6 +24,7 @@ pub struct RegionRecord(pub(super) RegionUpdate);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum RegionUpdate {
     Change(CellChange),
+    Removal(RemovalId, RemovalStep),
     /// The changes so far are complete. Every batch ends with this record.
     Summary(RegionSummary),
 }
@@ -147,6 +149,8 @@ const RESERVED: &[u8] = b"__raftline/";
 const ESCAPED: &[u8] = b"__raftline/key/";
 /// The prefix of the keys outside database 0. The number, a slash and the key follow.
 const NUMBERED: &[u8] = b"__raftline/db/";
+/// The prefix of a large removal's records. Its id follows, and for a list a slash and the list's number.
+const REMOVAL: &[u8] = b"__raftline/removal/";
 const SUMMARY: &[u8] = b"__raftline/summary";
 
 type RecordHeaders = Vec<(&'static str, Vec<u8>)>;
@@ -155,6 +159,7 @@ impl RegionRecord {
     pub(super) fn encode(&self) -> EncodedRecord {
         match &self.0 {
             RegionUpdate::Change(change) => encode_change(change),
+            RegionUpdate::Removal(id, step) => encode_removal(*id, step),
             RegionUpdate::Summary(RegionSummary {
                 slots,
                 cursor,
@@ -274,10 +279,43 @@ fn encode_change(
     }
 }
 
+fn encode_removal(RemovalId(id): RemovalId, step: &RemovalStep) -> EncodedRecord {
+    let (name, value) = match step {
+        RemovalStep::Listed(index, list) => {
+            (format!("{id}/{index}"), Some(list.encoded().to_vec()))
+        }
+        RemovalStep::Swept(index) => (format!("{id}/{index}"), None),
+        RemovalStep::Applied => (id.to_string(), Some(Vec::new())),
+        RemovalStep::Ended => (id.to_string(), None),
+    };
+
+    EncodedRecord {
+        key: [REMOVAL, name.as_bytes()].concat(),
+        value,
+        headers: Vec::new(),
+    }
+}
+
+fn decode_removal(name: &[u8], value: Option<&[u8]>) -> Option<RegionUpdate> {
+    let mut parts = name.splitn(2, |byte| *byte == b'/');
+    let id = RemovalId(number(parts.next()?)?);
+
+    let step = match (parts.next(), value) {
+        (Some(index), Some(list)) => RemovalStep::Listed(number(index)?, CellList::checked(list)?),
+        (Some(index), None) => RemovalStep::Swept(number(index)?),
+        (None, Some(_)) => RemovalStep::Applied,
+        (None, None) => RemovalStep::Ended,
+    };
+    Some(RegionUpdate::Removal(id, step))
+}
+
 fn decode(record: &Record<'_>) -> Option<RegionUpdate> {
     let key = record.key?;
     if key == SUMMARY {
         return decode_summary(record).map(RegionUpdate::Summary);
+    }
+    if let Some(name) = key.strip_prefix(REMOVAL) {
+        return decode_removal(name, record.value);
     }
 
     let mut database = 0;
@@ -394,6 +432,6 @@ fn numbers<const N: usize>(record: &Record<'_>, names: [&str; N]) -> Option<[u64
         })
 }
 
-fn number(text: &[u8]) -> Option<u64> {
+pub(super) fn number(text: &[u8]) -> Option<u64> {
     str::from_utf8(text).ok()?.parse().ok()
 }

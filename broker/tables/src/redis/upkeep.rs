@@ -1,4 +1,5 @@
-//! The changes that a leader makes by itself: deleting expired keys and garbage in small steps.
+//! The changes that a leader makes by itself: deleting expired keys and garbage, and sweeping large removals, in
+//! small steps.
 
 use super::Region;
 use super::cell::{Cell, CollectionId};
@@ -39,6 +40,8 @@ impl Region {
                 self.delete_some(deletions);
             }
             Cleanup::Regular if !is_busy => {
+                // The sweep comes first, because only the other steps stop when the batch is full.
+                self.sweep_removals();
                 self.expire(self.expired_keys().cloned().collect());
                 self.delete_flushed_keys();
                 self.delete_some(deletions(self.db.store.orphans(), &Cause::Garbage));
@@ -58,6 +61,7 @@ impl Region {
             _ if self.awaits_repair() => Some(UPKEEP_PAUSE),
             Cleanup::Paused => None,
             Cleanup::ForeignCells => Some(UPKEEP_PAUSE),
+            Cleanup::Regular if !self.removals.is_empty() => Some(UPKEEP_PAUSE),
             Cleanup::Regular if store.has_flushed_keys() || store.orphans().next().is_some() => {
                 Some(UPKEEP_PAUSE)
             }

@@ -5,6 +5,7 @@ mod budgets;
 mod databases;
 mod extras;
 mod feeds;
+mod removals;
 mod setbacks;
 mod streams;
 
@@ -234,6 +235,23 @@ fn command(line: &str) -> Operation {
         scripts_may_write: true,
         ..Commands::default()
     })
+}
+
+fn encoded(line: &str) -> Vec<u8> {
+    encode_command(&line.split(' ').collect::<Vec<_>>())
+}
+
+fn request(steps: Vec<u8>) -> Commands {
+    Commands {
+        steps: steps.into(),
+        needs_leader: true,
+        slots: Some(slots_message(&(0..SLOTS))),
+        ..Commands::default()
+    }
+}
+
+fn transaction(commands: &[Vec<u8>]) -> Commands {
+    request([&transaction_start(&[]), &commands.concat(), TRANSACTION_END].concat())
 }
 
 fn text(reply: &RedisReply) -> String {

@@ -65,7 +65,7 @@ pub fn until_blocked(data_dir: &Path, count: usize) {
 }
 
 /// Starts three brokers, and returns them with the table's leader and followers.
-fn cluster() -> (ThreeBrokers, [usize; 3]) {
+pub fn cluster() -> (ThreeBrokers, [usize; 3]) {
     let three = ThreeBrokers::start_all_with(1, &["--redis", "127.0.0.1:0"]);
     three.text(&words("table create redis --redis --replication 3"));
     assert_eq!(exchange(&three.data_dir(1), "SET ready 1\n"), "+OK");

@@ -162,11 +162,7 @@ pub(super) fn pop_first_of(CommandCall { db, args, out }: CommandCall<'_>) -> Do
 /// Replaces a key by a sorted set with these members, or deletes it if there are none.
 pub(super) fn store(CommandCall { db, args, out }: CommandCall<'_>, members: &[Cell]) -> Done {
     out.count(members.len());
-    let mut target = db.replace(args[1], Kind::SortedSet)?;
-    members.iter().try_for_each(|member| {
-        db.put(&mut target, member.name(), member.payload())
-            .map(drop)
-    })
+    db.store_members(args[1], Kind::SortedSet, members)
 }
 
 pub(super) fn take(

@@ -65,10 +65,7 @@ pub(super) fn store(
         .cloned()
         .collect();
     out.count(members.len());
-    let mut target = db.replace(args[1], Kind::Set)?;
-    members
-        .iter()
-        .try_for_each(|member| db.put(&mut target, member.name(), &[]).map(drop))
+    db.store_members(args[1], Kind::Set, &members)
 }
 
 pub(super) fn count_intersection(CommandCall { db, args, out }: CommandCall<'_>) -> Done {

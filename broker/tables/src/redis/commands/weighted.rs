@@ -45,10 +45,20 @@ pub(super) fn store(call: CommandCall<'_>, operation: SetOperation) -> Done {
         return Err(SYNTAX);
     };
 
+    let target = call.db.read(call.args[1], Kind::SortedSet).ok();
     let mut cells = Vec::new();
     let mut bytes = 0;
     for member in members {
         let cell = with_score(member, format_score);
+
+        // A member that the destination keeps takes no new memory, and need not be logged.
+        if let Some(stored) = target.and_then(|target| target.get(cell.name()))
+            && stored.payload() == cell.payload()
+        {
+            cells.push(stored.at(cell.position));
+            continue;
+        }
+
         bytes += cell.cost();
         if bytes > CHANGE_BYTES_MAX {
             return Err(Failure::ChangeTooLarge);

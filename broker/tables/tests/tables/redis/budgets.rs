@@ -3,23 +3,6 @@
 use super::*;
 use raftline_tables::tables::limits::work_max;
 
-fn encoded(line: &str) -> Vec<u8> {
-    encode_command(&line.split(' ').collect::<Vec<_>>())
-}
-
-fn request(steps: Vec<u8>) -> Commands {
-    Commands {
-        steps: steps.into(),
-        needs_leader: true,
-        slots: Some(slots_message(&(0..SLOTS))),
-        ..Commands::default()
-    }
-}
-
-fn transaction(commands: &[Vec<u8>]) -> Commands {
-    request([&transaction_start(&[]), &commands.concat(), TRANSACTION_END].concat())
-}
-
 fn work_of(leader: &mut Leader, line: &str) -> u64 {
     let before = leader.region.work();
     let reply = leader.run(line);
