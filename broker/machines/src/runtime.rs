@@ -216,6 +216,14 @@ impl<M: Machine> Runtime<M> {
         }
     }
 
+    /// Reports that the caller sends a log request now. An append's timeout otherwise includes the time that the state
+    /// machine took to plan it, and a slow change would be rolled back on every attempt.
+    pub fn note_sent(&mut self, now: Monotonic, ticket: Ticket) {
+        if let Some(leadership) = &mut self.leadership {
+            leadership.writer.restart_timeout(ticket, now);
+        }
+    }
+
     /// Handles the result of a log request. The result of a request that the runtime has abandoned is ignored.
     pub fn answered(
         &mut self,

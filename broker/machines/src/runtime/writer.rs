@@ -86,6 +86,15 @@ impl<R: PartialEq> Writer<R> {
         waited_for.map(|append| append.since + self.append_timeout)
     }
 
+    /// Starts the timeout of the append in flight again, if it has this ticket.
+    pub fn restart_timeout(&mut self, ticket: Ticket, now: Monotonic) {
+        if let Some(append) = &mut self.in_flight
+            && append.ticket == ticket
+        {
+            append.since = now;
+        }
+    }
+
     /// Marks the append in flight as timed out. New records are rejected until its outcome is known.
     pub fn give_up(&mut self) {
         if let Some(append) = &mut self.in_flight {

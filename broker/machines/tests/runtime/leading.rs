@@ -132,6 +132,22 @@ fn timed_out_append_is_rolled_back_and_a_late_commit_is_read_from_the_log() {
 }
 
 #[test]
+fn the_time_to_plan_an_append_does_not_count_toward_its_timeout() {
+    let mut world = World::leading(&[]);
+    world.ask(1);
+    world.take();
+
+    let (ticket, _) = *world.open.last().expect("the append");
+    world
+        .runtime
+        .note_sent(world.now.monotonic + PATIENCE, ticket);
+    world.pass(PATIENCE, 0);
+    world.appended(Ok(()));
+
+    assert_eq!(world.take(), [Respond(1, Reply::Committed(1))]);
+}
+
+#[test]
 fn legacy_records_are_rewritten_before_other_appends() {
     let mut world = World::leading(&[(b"old", b"1"), (b"old", b"2")]);
     let rewrite = |value: &[u8]| {
