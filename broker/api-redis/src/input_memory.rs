@@ -3,8 +3,7 @@
 //! The reservation grows in steps, but never waits for a step: connections that each hold a part could wait for each
 //! other forever. Without a free step, the connection waits once for the largest possible size, from another budget.
 
-use crate::limits::UNRESERVED_BYTES_MAX;
-use raftline_proto::resp::request::COMMAND_BYTES_MAX;
+use crate::limits::{TRANSACTION_BYTES_MAX, UNRESERVED_BYTES_MAX};
 use raftline_services::admission::receive_memory::ReceiveMemory;
 use raftline_services::broker::Broker;
 use std::sync::Arc;
@@ -34,7 +33,7 @@ impl InputMemory {
                     let reserving = admission.reserve_memory(
                         &budgets.redis_commands,
                         principal,
-                        COMMAND_BYTES_MAX,
+                        TRANSACTION_BYTES_MAX,
                     );
                     self.largest = Some(Box::pin(reserving).await);
                     self.steps.clear();

@@ -1,5 +1,6 @@
 //! The sizes and timeouts of the Redis listener.
 
+use raftline_proto::resp::request::COMMAND_BYTES_MAX;
 use std::time::Duration;
 
 /// The Redis version that clients see. Some choose commands by it.
@@ -13,6 +14,10 @@ pub(crate) const READ_BYTES_MAX: u64 = 128 << 10;
 
 /// The incomplete input, queued transaction and watched keys that a connection may hold without reserving memory.
 pub(crate) const UNRESERVED_BYTES_MAX: usize = 128 << 10;
+
+/// The size limit of a transaction. Its messages may take [`COMMAND_BYTES_MAX`], and so may everything else, so that
+/// any value can be stored and published together.
+pub(crate) const TRANSACTION_BYTES_MAX: usize = 2 * COMMAND_BYTES_MAX;
 
 /// The most commands of one connection that are executed together.
 pub(crate) const PIPELINE_STEPS_MAX: usize = 1024;

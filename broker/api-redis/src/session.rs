@@ -353,11 +353,15 @@ impl Session {
         args: &[&[u8]],
     ) -> Result<(), Refusal> {
         let route = self.route(command, args).await?;
-        if self.transaction.is_open() {
-            return self.queue(encoded, route, Some(command.access_for(args)));
+        if !self.transaction.is_open() {
+            self.pipeline.push(route, &[encoded]);
+            return Ok(());
         }
-        self.pipeline.push(route, &[encoded]);
-        Ok(())
+
+        match command.name {
+            "publish" | "spublish" => self.queue_message(encoded, route),
+            _ => self.queue(encoded, route, Some(command.access_for(args))),
+        }
     }
 
     /// Repeats the checks of a batch whose execution has begun.

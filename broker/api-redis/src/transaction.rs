@@ -25,6 +25,8 @@ pub(crate) struct TransactionState {
 #[derive(Default)]
 struct QueuedCommands {
     encoded: Vec<u8>,
+    /// The part of `encoded` that publishes messages, which has a limit of its own.
+    message_bytes: usize,
     count: usize,
     route: Route,
     access: Option<Access>,
@@ -54,6 +56,12 @@ impl TransactionState {
                 .map_or(0, |queued| queued.encoded.len() + queued.script_bytes)
     }
 
+    fn message_bytes(&self) -> usize {
+        self.queued
+            .as_ref()
+            .map_or(0, |queued| queued.message_bytes)
+    }
+
     pub fn note_script(&mut self) {
         if let Some(queued) = &mut self.queued {
             queued.has_scripts = true;
@@ -81,6 +89,7 @@ impl TransactionState {
         if let Some(queued) = &mut self.queued {
             queued.has_error = true;
             queued.encoded = Vec::new();
+            queued.message_bytes = 0;
         }
     }
 }
@@ -114,6 +123,29 @@ impl Session {
         access: Option<Access>,
     ) -> Result<(), Refusal> {
         self.check_size(encoded.len())?;
+        self.add_to_transaction(encoded, route, access);
+        Ok(())
+    }
+
+    /// Adds `PUBLISH` or `SPUBLISH` to the open transaction.
+    pub fn queue_message(&mut self, encoded: &[u8], route: Route) -> Result<(), Refusal> {
+        if self.transaction.message_bytes() + encoded.len() > COMMAND_BYTES_MAX {
+            return Err(
+                "ERR a transaction may publish at most 8 MiB of messages. Use several transactions"
+                    .into(),
+            );
+        }
+
+        self.add_to_transaction(encoded, route, Some(Access::Write));
+        if let Some(queued) = &mut self.transaction.queued
+            && !queued.has_error
+        {
+            queued.message_bytes += encoded.len();
+        }
+        Ok(())
+    }
+
+    fn add_to_transaction(&mut self, encoded: &[u8], route: Route, access: Option<Access>) {
         let queued = self.transaction.queued.get_or_insert_default();
         queued.count += 1;
         if !queued.has_error {
@@ -131,7 +163,6 @@ impl Session {
             .chain(access)
             .reduce(|old, new| if old == new { old } else { Access::ReadWrite });
         self.pipeline.push_reply(&b"+QUEUED\r\n"[..]);
-        Ok(())
     }
 
     pub async fn execute_transaction(&mut self) -> Result<Result<(), Refusal>, Closed> {
@@ -262,10 +293,13 @@ impl Session {
     }
 
     fn check_size(&self, more: usize) -> Result<(), Refusal> {
-        let error = "ERR a transaction may have at most 8 MiB of commands and watched keys. Use several transactions";
-        (self.transaction.bytes() + more <= COMMAND_BYTES_MAX)
-            .then_some(())
-            .ok_or_else(|| error.into())
+        let bytes = self.transaction.bytes() - self.transaction.message_bytes();
+        if bytes + more > COMMAND_BYTES_MAX {
+            let text = "ERR a transaction may have at most 8 MiB of commands and watched keys. Use several transactions";
+            return Err(text.into());
+        }
+
+        Ok(())
     }
 }
 

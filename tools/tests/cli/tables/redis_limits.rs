@@ -1,8 +1,9 @@
 //! Work that an application cannot split, and that a Redis table therefore accepts.
 
 use super::redis::exchange;
-use super::redis_workers::cluster;
+use super::redis_workers::{Connection, cluster};
 use crate::common::eventually_contains;
+use raftline_proto::resp::request::encode_command;
 
 #[test]
 fn large_removals_in_a_transaction_and_a_script_survive_a_failover() {
@@ -34,4 +35,31 @@ fn large_removals_in_a_transaction_and_a_script_survive_a_failover() {
     eventually_contains(":100 $3 new :100", || {
         ask(&format!("LLEN {list}\nLINDEX {list} 0\nZCARD {set}\n"))
     });
+}
+
+#[test]
+fn a_large_value_is_stored_and_published_in_one_transaction() {
+    let (three, [_, second, third]) = cluster();
+    let mut subscriber = Connection::open(&three.data_dir(third), "SUBSCRIBE result");
+    assert_eq!(subscriber.reply(), "subscribe result 1");
+
+    let value = "x".repeat(8_000_000);
+    let store = encode_command(&["SETEX", "result", "1000", &value]);
+    let publish = encode_command(&["PUBLISH", "result", &value]);
+    let run = |first: &[u8], last: &[u8]| {
+        let transaction = [&b"MULTI\n"[..], first, last, &b"EXEC\nSTRLEN result\n"[..]];
+        exchange(&three.data_dir(second), transaction.concat())
+    };
+
+    assert_eq!(
+        run(&store, &publish),
+        "+OK +QUEUED +QUEUED *2 +OK :1 :8000000"
+    );
+    assert!(subscriber.reply() == format!("message result {value}"));
+
+    let replies = run(&publish, &publish);
+    assert!(
+        replies.contains("8 MiB of messages") && replies.contains("EXECABORT"),
+        "{replies}"
+    );
 }
