@@ -172,9 +172,10 @@ fn memory(size: &TableSize, counters: &TableCounters, process: ProcessUsage) -> 
     ];
     let fields =
         sizes.map(|(name, bytes)| format!("{name}:{bytes} {name}_human:{} ", human_size(bytes)));
+    let peak_percent = 100.0 * size.bytes as f64 / counters.peak_bytes.max(1) as f64;
 
     format!(
-        "{}maxmemory_policy:noeviction number_of_cached_scripts:{}",
+        "{}used_memory_peak_perc:{peak_percent:.2}% maxmemory_policy:noeviction number_of_cached_scripts:{}",
         fields.concat(),
         size.scripts
     )

@@ -91,6 +91,7 @@ fn info_attributes_the_calls_and_errors_of_a_pipeline_to_their_commands() {
             "errorstat_ERR:count=2 errorstat_WRONGTYPE:count=2 ",
             "db0:keys=2,expires=0,",
             "db2:keys=1,expires=1,",
+            "used_memory_peak_perc:100.00% ",
         ],
     );
 
