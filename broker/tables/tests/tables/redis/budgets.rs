@@ -133,7 +133,7 @@ fn one_slow_match_of_a_pattern_is_cut_short() {
     let mut leader = Leader::new(0, "0");
     leader.run(&format!("SET {} 1", "a".repeat(1 << 20)));
 
-    let reply = leader.step(command(&format!("KEYS *[{}]", "b-c".repeat(1300))));
+    let reply = leader.step(command(&format!("KEYS *{}b*", "a".repeat(4000))));
     assert!(matches!(reply, Some(RedisReply::Error(_))));
     assert!(leader.region.work() < work_max(0) / 10 * 11);
 }
