@@ -197,6 +197,7 @@ impl Session {
             ("reset", _) => {
                 (self.transaction, self.login, self.reads_anywhere) = Default::default();
                 self.context = Arc::new(self.identity.client.clone());
+                self.update_shares();
                 self.pipeline.protocol = Protocol::Resp2;
                 self.pipeline.database = 0;
                 self.refused_database = None;

@@ -67,6 +67,7 @@ impl Session {
         context.principal = Arc::clone(&login.principal);
         context.expires = login.expires;
         self.login = Some(login);
+        self.update_shares();
         self.identity.trusted.cancel();
         Ok(())
     }

@@ -91,7 +91,7 @@ impl Session {
         });
         listener.clients.lock().insert(id, Arc::clone(&entry));
 
-        let session = Self {
+        let mut session = Self {
             listener,
             identity,
             id,
@@ -110,8 +110,15 @@ impl Session {
             meter: CommandMeter::default(),
             output,
         };
+        session.update_shares();
         session.update_entry(now);
         session
+    }
+
+    /// Lets further commands count against the shares of the current user.
+    pub fn update_shares(&mut self) {
+        let user = self.listener.broker.redis_shares(&self.context.principal);
+        self.pipeline.set_user(user);
     }
 
     /// Adds one command to the pipeline.

@@ -3,10 +3,11 @@
 //!
 //! `replicas` delivers requests. [`reservations`] and [`shared_responses`] bound the memory of their answers.
 //! [`pipeline`], `keyspace` and `splits` add what Redis tables and their regions need. [`feeds`] and [`mailbox`]
-//! serve their blocked clients and subscribers.
+//! serve their blocked clients and subscribers. [`users`] and `time_ledger` give each of their users a share.
 
 pub mod feeds;
 mod keyspace;
+mod limits;
 mod linked;
 pub mod mailbox;
 pub mod pages;
@@ -15,6 +16,8 @@ mod replicas;
 pub mod reservations;
 pub mod shared_responses;
 mod splits;
+mod time_ledger;
+pub mod users;
 
 pub use linked::LinkedTableError;
 
@@ -37,12 +40,13 @@ use raftline_proto::time::Monotonic;
 use raftline_shard::image::TopicImage;
 use raftline_shard::image::links::WriteFence;
 use raftline_shard::topic_configs::tables::TableKind;
-use raftline_tables::redis::{self, Region};
+use raftline_tables::redis::{self, Region, TimeShares};
 use raftline_tables::tables::limits::{APPEND_TIMEOUT, is_nearly_full};
 use raftline_tables::tables::{MemoryBudget, Operation, Outcome, Table};
 use replicas::{TableMachine, TableReplicas};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use time_ledger::TimeLedger;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
@@ -79,6 +83,7 @@ pub struct Tables {
     etcd: Arc<TableReplicas<Table>>,
     regions: Arc<TableReplicas<Region>>,
     feeds: Arc<feeds::FeedSet>,
+    users: users::Users,
     /// Each poll of a watch holds a clone, which counts the polls.
     polls: Arc<()>,
     cluster: Arc<Cluster>,
@@ -111,9 +116,12 @@ impl Tables {
         ));
         let for_etcd = Arc::clone(&memory);
         let for_redis = Arc::clone(&memory);
+        let ledger = Arc::new(TimeLedger::new(node.clock));
+        let time_shares: Arc<dyn TimeShares> = Arc::<TimeLedger>::clone(&ledger);
 
         let etcd = replicas(
             (node, registry, router),
+            &ledger,
             Pool::Etcd,
             |topic| TableKind::of(&topic.configs) == Some(TableKind::Etcd),
             Box::new(move |image, _, _| {
@@ -126,10 +134,12 @@ impl Tables {
 
         let regions = replicas(
             (node, registry, router),
+            &ledger,
             Pool::Redis,
             |topic| TableKind::of(&topic.configs).is_some_and(TableKind::is_redis),
             Box::new(move |_, _, partition| {
-                let region = Region::new(partition, Arc::clone(&for_redis));
+                let region = Region::new(partition, Arc::clone(&for_redis))
+                    .with_time_shares(Arc::clone(&time_shares));
                 #[cfg(feature = "lua")]
                 let region = region.with_engine(Box::<raftline_lua::LuaEngine>::default());
                 region
@@ -149,6 +159,7 @@ impl Tables {
             etcd,
             regions,
             feeds: Arc::default(),
+            users: users::Users::default(),
             polls: Arc::default(),
             redis_blocked: Arc::default(),
             redis_subscribers: Arc::default(),
@@ -335,6 +346,7 @@ impl Tables {
 
 fn replicas<M: TableMachine>(
     (node, registry, router): (&LocalNode, &mut MachineRegistry, &Arc<MachineRouter>),
+    ledger: &Arc<TimeLedger>,
     pool: Pool,
     is_bound_to: fn(&TopicImage) -> bool,
     make: MachineFactory<M>,
@@ -360,6 +372,7 @@ fn replicas<M: TableMachine>(
         clock: node.clock,
         own: node.identity.node(),
         stop: node.stop.clone(),
+        ledger: Arc::clone(ledger),
         forwarded_memory: Arc::new(Semaphore::new(FORWARDED_ANSWERS_BYTES as usize)),
     };
 

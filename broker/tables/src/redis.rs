@@ -6,7 +6,8 @@
 //!
 //! Suggested reading order: `cell`, `sorted_cells`, `store` and `record` (the data); `database`, [`commands`] and
 //! `execution` (one request); `leader` and `watches` (writes); `removals` and `upkeep` (large removals, expiry and
-//! garbage); `change_list`, `transfer` and [`split`] (splits); `feeds` and `waiters` (pub/sub and blocking); [`limits`].
+//! garbage); `change_list`, `transfer` and [`split`] (splits); `feeds` and `waiters` (pub/sub and blocking);
+//! `time_shares` and [`limits`].
 
 pub mod commands;
 pub mod dump;
@@ -29,6 +30,7 @@ mod sorted_cells;
 mod store;
 mod stream_cells;
 mod stream_index;
+mod time_shares;
 mod transfer;
 mod upkeep;
 mod waiters;
@@ -40,6 +42,7 @@ pub use raftline_proto::redis::region_reply::Outcome;
 pub use raftline_proto::redis::region_request::Operation;
 pub use record::RegionRecord;
 pub use script_cache::ScriptCache;
+pub use time_shares::{TimeShares, user_id};
 
 use crate::tables::limits::{COMMAND_WEIGHT_BYTES, is_nearly_full};
 use crate::tables::memory::MemoryShare;
@@ -99,6 +102,7 @@ pub struct Region {
     /// `None` in a build without Lua, and while a script runs.
     engine: Option<Box<dyn ScriptEngine>>,
     scripts: ScriptCache<ScriptDigest>,
+    time_shares: Option<Arc<dyn TimeShares>>,
     /// Whether a script of the current request tried to write without permission.
     has_denied_write: bool,
     /// The messages of the current step.
@@ -158,6 +162,7 @@ impl Region {
             page_bytes: limits::PAGE_BYTES,
             engine: None,
             scripts: ScriptCache::new(limits::SCRIPT_CACHE_BYTES),
+            time_shares: None,
             has_denied_write: false,
             step_publications: Publications::default(),
             publications: Publications::default(),
@@ -171,6 +176,15 @@ impl Region {
     pub fn with_engine(self, engine: Box<dyn ScriptEngine>) -> Self {
         Self {
             engine: Some(engine),
+            ..self
+        }
+    }
+
+    /// Limits each user to a share of the broker's time.
+    #[must_use]
+    pub fn with_time_shares(self, shares: Arc<dyn TimeShares>) -> Self {
+        Self {
+            time_shares: Some(shares),
             ..self
         }
     }
@@ -421,7 +435,7 @@ impl Machine for Region {
             }
             Operation::Poll(_) | Operation::Update(_) => Some(Err(TableError::Unavailable)),
             _ if is_refused || self.awaits_repair() => Some(Err(TableError::Unavailable)),
-            Operation::Commands(commands) => Some(self.execute(now, &commands)),
+            Operation::Commands(commands) => Some(self.execute_within_share(now, &commands)),
             Operation::Usage(_) => Some(Ok(Outcome::Usage(self.usage()))),
             Operation::Export(export) => Some(self.export(now, &export).map(Outcome::Page)),
             Operation::Import(import) => Some(self.import(import.page).map(Outcome::Progress)),

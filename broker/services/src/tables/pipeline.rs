@@ -1,7 +1,9 @@
 //! Executes a pipeline of Redis commands. The steps for one region travel in one request, so they share a commit or a
 //! read confirmation, and take effect in order. The requests for different regions run concurrently.
 
+use super::limits::TIME_SHARE_WAIT_MAX;
 use super::shared_responses::SharedResponses;
+use super::users::UserShares;
 use super::{OpenError, Tables};
 use crate::admission::response_memory::ResponseAccount;
 use crate::budgets::Budgets;
@@ -63,10 +65,11 @@ pub struct Pipeline {
     amplified_bytes: usize,
 }
 
-/// The source of the memory for a client's replies.
+/// The source of the memory for a client's replies, and the shares of the client's user.
 pub(super) struct ReplyMemory {
     pub account: Arc<ResponseAccount>,
     pub shared: Arc<SharedResponses>,
+    user: Option<Arc<UserShares>>,
     /// The expected size of a region's next answer, judged by the last.
     guess: usize,
 }
@@ -94,6 +97,7 @@ pub struct Route {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum RegionFailure {
     NoMemory,
+    NoTime,
     DiskFull,
     NoLeader,
     OutcomeUnknown,
@@ -116,6 +120,7 @@ impl RegionFailure {
     pub(super) const fn text(self) -> &'static str {
         match self {
             Self::NoMemory => NO_MEMORY,
+            Self::NoTime => NO_TIME,
             Self::DiskFull => DISK_FULL,
             Self::NoLeader => NO_LEADER,
             Self::OutcomeUnknown => OUTCOME_UNKNOWN,
@@ -181,10 +186,16 @@ impl Pipeline {
             memory: ReplyMemory {
                 account,
                 shared: Arc::clone(&budgets.redis_replies),
+                user: None,
                 guess: TABLE_SMALL_GUESS_BYTES,
             },
             amplified_bytes: 0,
         }
+    }
+
+    /// Sets the shares that the steps count against. They may change only while the pipeline is empty.
+    pub fn set_user(&mut self, user: Option<Arc<UserShares>>) {
+        self.memory.user = user;
     }
 
     /// Returns the bytes that the steps since the last call have logged beyond their own size. `SETBIT`, for example,
@@ -303,11 +314,11 @@ impl Pipeline {
                     is_resp3,
                     needs_leader,
                     slots: Some(slots_message(&region.slots)),
-                    reserved_bytes: 0,
                     database: self.database.into(),
                     scripts: self.scripts.iter().map(script).collect(),
                     scripts_may_write: self.scripts_may_write,
                     waiter: self.waiter,
+                    ..Commands::default()
                 },
                 indexes,
             )
@@ -480,16 +491,33 @@ impl Tables {
         &self,
         table: &RedisTable,
         partition: PartitionIndex,
-        commands: Commands,
+        mut commands: Commands,
         (memory, place): (&ReplyMemory, Place),
     ) -> Result<Replies, RegionFailure> {
         let group = table.partition(partition).group;
         let may_write = commands.needs_leader;
-        let request = Operation::Commands(commands);
         let guess = (&memory.account, memory.guess);
-        let answer = match place {
-            Place::First => self.regions.ask_reserved(group, request, None, guess).await,
-            Place::Later => self.regions.ask_with_guess(group, request, guess).await,
+        let mut deadline = None;
+        commands.user = memory.user.as_ref().map_or(0, |user| user.id);
+
+        let answer = loop {
+            let request = Operation::Commands(commands.clone());
+            let answer = match place {
+                Place::First => self.regions.ask_reserved(group, request, None, guess).await,
+                Place::Later => self.regions.ask_with_guess(group, request, guess).await,
+            };
+
+            let delay_millis = match &answer {
+                Ok((Outcome::Replies(replies), _)) => replies.delay_millis,
+                Ok(_) | Err(_) => 0,
+            };
+            if delay_millis == 0 {
+                break answer;
+            }
+
+            drop(answer);
+            commands.is_costly = true;
+            Box::pin(self.wait_for_share(delay_millis, &mut deadline)).await?;
         };
 
         match answer {
@@ -511,6 +539,22 @@ impl Tables {
             }
             _ => Err(RegionFailure::NoLeader),
         }
+    }
+
+    /// Pauses a request whose user is over its share of time.
+    async fn wait_for_share(
+        &self,
+        delay_millis: u32,
+        deadline: &mut Option<Monotonic>,
+    ) -> Result<(), RegionFailure> {
+        let clock = self.regions.clock;
+        if clock.monotonic() >= *deadline.get_or_insert(clock.after(TIME_SHARE_WAIT_MAX)) {
+            return Err(RegionFailure::NoTime);
+        }
+
+        let pause = tokio::time::sleep(Duration::from_millis(delay_millis.into()));
+        let paused = self.stop.run_until_cancelled(pause).await;
+        paused.ok_or(RegionFailure::NoLeader)
     }
 
     /// Publishes the messages of scripts and transactions that have committed in a region without the channels.
@@ -608,5 +652,8 @@ const SPLIT_STALLED: &str = "TRYAGAIN the command had no effect, because its has
 
 const NO_MEMORY: &str = "TRYAGAIN the command had no effect, because unread replies have used up the \
      memory for its reply. Read the earlier replies, and try again";
+
+const NO_TIME: &str = "TRYAGAIN the command had no effect, because this user's slow scripts and commands have used \
+     up its share of the broker's time. Run fewer of them at once; SLOWLOG GET lists them";
 
 const ENCODED_BYTES_KEPT: usize = 16 << 10;

@@ -1,5 +1,6 @@
 //! Runs the local replicas of one kind of table, and delivers a request to a replica that can serve it.
 
+use super::time_ledger::TimeLedger;
 use crate::limits::{
     FORWARDED_ANSWERS_BYTES, FORWARDED_MEMORY_WAIT, TABLE_ANSWER_WAIT_MAX, TABLE_REQUEST_TIMEOUT,
     TABLE_SMALL_GUESS_BYTES,
@@ -49,6 +50,11 @@ pub(super) trait TableMachine:
     fn with_reserved_bytes(request: Self::Request, bytes: u64) -> Self::Request;
     /// Returns the size of an answer that was not built, because too little memory was reserved.
     fn needed_bytes(outcome: &Self::Outcome) -> Option<u64>;
+
+    /// Returns the user whose share of time a request takes, or 0 if none applies.
+    fn user(_request: &Self::Request) -> u64 {
+        0
+    }
 
     /// Returns the broker to which a request is forwarded, if that need not be the current leader.
     fn destination(_request: &Self::Request) -> Option<NodeId> {
@@ -160,6 +166,14 @@ impl TableMachine for Region {
         }
     }
 
+    fn user(request: &Self::Request) -> u64 {
+        if let redis::Operation::Commands(commands) = request {
+            commands.user
+        } else {
+            0
+        }
+    }
+
     fn encode_request(request: Self::Request) -> Vec<u8> {
         RegionRequest {
             operation: Some(request),
@@ -192,6 +206,7 @@ pub(super) struct TableReplicas<M: Machine> {
     pub clock: Clock,
     pub own: NodeId,
     pub stop: CancellationToken,
+    pub ledger: Arc<TimeLedger>,
     /// The memory for answers to other brokers, in bytes. It is apart from the budget for responses, because two
     /// brokers could otherwise each hold their own budget and wait for the other's.
     pub forwarded_memory: Arc<Semaphore>,
@@ -229,6 +244,7 @@ impl<M: TableMachine> TableReplicas<M> {
     ) -> impl Future<Output = Option<Bytes>> + use<M> {
         let machines = Arc::clone(&self.machines);
         let budget = Arc::clone(&self.forwarded_memory);
+        let ledger = Arc::clone(&self.ledger);
         async move {
             let request = M::decode_request(request)?;
             let bytes = u32::try_from(M::reserved_bytes(&request)).ok()?;
@@ -244,6 +260,7 @@ impl<M: TableMachine> TableReplicas<M> {
                 None
             };
 
+            ledger.note_arrival(M::user(&request));
             let freshness = M::freshness(&request);
             let answer = machines.submit(group, request, freshness).ok()?.await;
             Some(M::encode_answer(answer.unwrap_or(Err(TableError::OutcomeUnknown))).into())
@@ -299,6 +316,7 @@ impl<M: TableMachine> TableReplicas<M> {
     async fn ask_once(&self, group: GroupId, request: &M::Request) -> M::Answer {
         let freshness = M::freshness(request);
         if freshness != Freshness::Local || self.leader(group) == Some(self.own) {
+            self.ledger.note_arrival(M::user(request));
             let answer = self
                 .machines
                 .ask(group, request.clone(), freshness)

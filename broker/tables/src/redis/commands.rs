@@ -153,7 +153,9 @@ pub const WATCH: CommandSpec = spec(
     |CommandCall { db, args, out }| {
         let stamp = |name: &&[u8]| {
             let exists = db.store.key(name).is_some();
-            let stamp = db.watches.watch(db.store.position_of(name), exists);
+            let stamp = db
+                .watches
+                .watch(db.store.position_of(name), exists, db.user);
             encode_stamp(stamp, db.store.selected())
         };
         out.strings(args[1..].iter().map(stamp));

@@ -91,6 +91,8 @@ pub(super) struct Database {
     pub work: WorkMeter,
     /// The wall clock during the current request, in milliseconds since 1970.
     pub now: i64,
+    /// The user of the current request, or 0 if no shares apply.
+    pub user: u64,
     /// Keys expire up to this time: the last reading of the wall clock, or `i64::MIN` if that cannot be trusted.
     pub expiry_horizon: i64,
     /// Whether the table can have several regions. It then has only database 0.

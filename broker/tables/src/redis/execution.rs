@@ -5,7 +5,10 @@
 use super::cell::{Cell, slot_of_cursor};
 use super::commands::{self, CommandCall, CommandSpec, Handler, RegionCall};
 use super::database::Failure;
-use super::limits::{DATABASES, REPLY_BYTES_MAX, REQUEST_OUTPUT_BYTES, REQUEST_WORK};
+use super::limits::{
+    CHEAP_STEP_WORK, DATABASES, REPLY_BYTES_MAX, REQUEST_OUTPUT_BYTES, REQUEST_WORK,
+};
+use super::time_shares::ShareUse;
 use super::waiters::{QueueId, WaiterId};
 use super::watches::{database_of_stamp, encode_stamp};
 use super::{Outcome, Region, RegionAnswer, slots_message};
@@ -47,7 +50,12 @@ impl Region {
     ///
     /// # Errors
     /// `Unavailable` if nothing was executed, for example because a follower met a step that needs the leader.
-    pub(super) fn execute(&mut self, now: Now, request: &Commands) -> RegionAnswer {
+    pub(super) fn execute(
+        &mut self,
+        now: Now,
+        request: &Commands,
+        usage: &mut ShareUse,
+    ) -> RegionAnswer {
         if request.needs_leader && self.delays_writes_for_copy(now) {
             return Err(TableError::Unavailable);
         }
@@ -59,6 +67,7 @@ impl Region {
         }
 
         self.db.now = now.wall.get();
+        self.db.user = request.user;
         self.has_denied_write = false;
         let protocol = if request.is_resp3 {
             Protocol::Resp3
@@ -90,12 +99,16 @@ impl Region {
                         .chain(queued)
                         .collect::<Option<Vec<_>>>()
                     {
-                        Some(step) => self.run_step(request, &step, &mut out)?,
+                        Some(step) => self.run_step(request, &step, usage, &mut out)?,
                         None => out.error(OTHER_VERSION),
                     }
                 }
-                Some(command) => self.run_step(request, &[command], &mut out)?,
+                Some(command) => self.run_step(request, &[command], usage, &mut out)?,
                 None => out.error(OTHER_VERSION),
+            }
+
+            if usage.is_delayed {
+                break;
             }
 
             if out.position() > reserved_bytes(request) {
@@ -126,6 +139,7 @@ impl Region {
             relayed: mem::take(&mut self.publications.relayed).into(),
             has_published: !self.publications.for_feeds.is_empty(),
             has_denied_write: self.has_denied_write,
+            delay_millis: 0,
         }))
     }
 
@@ -133,6 +147,7 @@ impl Region {
         &mut self,
         request: &Commands,
         step: &[Invocation<'_>],
+        usage: &mut ShareUse,
         out: &mut ReplyWriter,
     ) -> Result<(), TableError> {
         if !self.prepare(request, step)? {
@@ -142,14 +157,19 @@ impl Region {
         let savepoint = self.db.savepoint();
         let bytes_before = self.db.store.bytes();
         let start = out.position();
+        let work_before = self.work();
         self.db.begin_step();
         self.db.store.select(database_of(request));
+        if usage.is_over_share {
+            self.db.work.limit_to(CHEAP_STEP_WORK);
+        }
 
         let waiter = request.waiter.map(|waiter| (waiter.feed, waiter.id));
         let done = self
             .dispatch(request, step, waiter, out)
             .and_then(|queues| self.check_size(bytes_before, out).map(|()| queues));
         let published = mem::take(&mut self.step_publications);
+        usage.has_costly_step |= self.work() - work_before > CHEAP_STEP_WORK;
 
         let queues = match done {
             Ok(_) if out.position() > reserved_bytes(request) => {
@@ -164,6 +184,12 @@ impl Region {
                 }
                 queues
             }
+            Err(_) if usage.is_over_share && self.db.work.is_exceeded() => {
+                self.db.undo(savepoint);
+                out.truncate(start);
+                usage.is_delayed = true;
+                return Ok(());
+            }
             Err(failure) => {
                 self.db.undo(savepoint);
                 out.truncate(start);
@@ -173,7 +199,7 @@ impl Region {
         };
 
         match (waiter, queues) {
-            (Some(waiter), Some(queues)) => self.feeds.waiters.block(waiter, queues),
+            (Some(waiter), Some(queues)) => self.feeds.waiters.block(waiter, request.user, queues),
             (Some(waiter), None) => self.feeds.waiters.remove(waiter, &self.db.store),
             (None, _) => {}
         }

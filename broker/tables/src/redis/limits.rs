@@ -44,10 +44,14 @@ pub const SAMPLES_MAX: u64 = 1_000_000;
 /// a turn. [`work_max`](crate::tables::limits::work_max) defines the unit.
 pub const REQUEST_WORK: u64 = 500_000;
 
+/// A step with more work than this is *costly*, and counts against its user's share of time. It is about 5 ms.
+pub const CHEAP_STEP_WORK: u64 = 100_000;
+
 /// A collection with at most this many elements is scanned in one call, and is returned in sorted order.
 pub const SMALL_COLLECTION_MAX: usize = 128;
 
-/// The leader remembers at least this many recently watched keys. A transaction that watches an older one fails.
+/// The leader remembers at least this many recently watched keys, divided equally among their users. A transaction
+/// that watches an older one fails.
 pub const WATCHES_MIN: usize = 100_000;
 
 /// The most keys and elements that one step of expiry or garbage removal deletes.
@@ -112,6 +116,9 @@ pub const WAITER_KEYS_MAX: usize = 1024;
 
 /// The most pairs of a blocked client and a key in one region.
 pub const WAITS_MAX: usize = 500_000;
+
+/// The part of [`WAITS_MAX`] that one user may take while ACLs are enforced.
+pub const USER_WAITS_MAX: usize = 250_000;
 
 /// The time over which a slot's traffic is averaged.
 pub const SLOT_TRAFFIC_DECAY_SECONDS: u64 = 16;

@@ -4,7 +4,7 @@
 //! repeats the command. Only the first waiter of a queue is woken, and the next one when that has left the queue.
 
 use super::cell::{CollectionId, Kind};
-use super::limits::{WAITS_MAX, WAKE_TIMEOUT};
+use super::limits::{USER_WAITS_MAX, WAITS_MAX, WAKE_TIMEOUT};
 use super::store::RegionStore;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -40,6 +40,8 @@ pub(super) struct Waiters {
     queues: BTreeMap<QueueId, BTreeSet<Ticket>>,
     /// The number of tickets in all queues.
     waits: usize,
+    /// The same for each user who has any.
+    user_waits: BTreeMap<u64, usize>,
     last_ticket: Ticket,
     /// The woken waiters, by the time at which they lose their place.
     woken: BTreeSet<(Monotonic, Ticket)>,
@@ -50,6 +52,7 @@ pub(super) struct Waiters {
 #[derive(Debug)]
 struct BlockedClient {
     id: WaiterId,
+    user: u64,
     queues: Vec<QueueId>,
     woken_until: Option<Monotonic>,
 }
@@ -73,8 +76,10 @@ impl Waiters {
         self.tickets.contains_key(&id)
     }
 
-    pub const fn has_space(&self, waits: usize) -> bool {
-        self.waits + waits <= WAITS_MAX
+    /// Returns whether a client may wait for this many keys. The user 0 has no share of its own.
+    pub fn has_space(&self, user: u64, waits: usize) -> bool {
+        let own_waits = self.user_waits.get(&user).copied().unwrap_or(0);
+        self.waits + waits <= WAITS_MAX && (user == 0 || own_waits + waits <= USER_WAITS_MAX)
     }
 
     pub fn deadline(&self) -> Option<Monotonic> {
@@ -99,7 +104,7 @@ impl Waiters {
     }
 
     /// Adds a waiter whose command found nothing. One that is already waiting keeps its place.
-    pub fn block(&mut self, id: WaiterId, queues: Vec<QueueId>) {
+    pub fn block(&mut self, id: WaiterId, user: u64, queues: Vec<QueueId>) {
         if let Some(&ticket) = self.tickets.get(&id) {
             self.end_wake(ticket);
             return;
@@ -113,11 +118,13 @@ impl Waiters {
         }
 
         self.waits += queues.len();
+        *self.user_waits.entry(user).or_default() += queues.len();
         self.tickets.insert(id, ticket);
         self.waiting.insert(
             ticket,
             BlockedClient {
                 id,
+                user,
                 queues,
                 woken_until: None,
             },
@@ -137,6 +144,12 @@ impl Waiters {
             .remove(&ticket)
             .expect("each ticket has a waiter");
         self.waits -= waiter.queues.len();
+
+        let own_waits = self.user_waits.entry(waiter.user).or_default();
+        *own_waits -= waiter.queues.len();
+        if *own_waits == 0 {
+            self.user_waits.remove(&waiter.user);
+        }
 
         for queue in waiter.queues {
             let tickets = self.queues.entry(queue).or_default();

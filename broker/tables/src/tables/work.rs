@@ -12,6 +12,8 @@ pub(crate) struct WorkMeter {
     total: Cell<u64>,
     /// The total above which the current command or transaction fails.
     limit: u64,
+    /// Whether the current command or transaction has got [`WorkExceeded`].
+    is_exceeded: Cell<bool>,
 }
 
 /// The error of a command or transaction that has used up its work.
@@ -21,7 +23,17 @@ pub(crate) struct WorkExceeded;
 impl WorkMeter {
     /// Starts a command or transaction on a table of this size.
     pub fn begin(&mut self, table_bytes: u64) {
-        self.limit = self.total() + work_max(table_bytes);
+        self.limit_to(work_max(table_bytes));
+    }
+
+    /// Starts a command or transaction that may do this much work.
+    pub fn limit_to(&mut self, units: u64) {
+        self.limit = self.total() + units;
+        self.is_exceeded.set(false);
+    }
+
+    pub fn is_exceeded(&self) -> bool {
+        self.is_exceeded.get()
     }
 
     pub fn total(&self) -> u64 {
@@ -46,6 +58,7 @@ impl WorkMeter {
     /// Fails if this much further work would exceed the limit.
     pub fn check(&self, units: usize) -> Result<(), WorkExceeded> {
         if self.total() + units as u64 > self.limit {
+            self.is_exceeded.set(true);
             return Err(WorkExceeded);
         }
         Ok(())

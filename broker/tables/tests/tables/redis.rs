@@ -8,6 +8,7 @@ mod feeds;
 mod removals;
 mod setbacks;
 mod streams;
+mod time_shares;
 
 use raftline_machines::machine::{
     Abort, EncodedRecord, Expiry, Integrity, Machine, Output, Outputs, State,

@@ -98,8 +98,9 @@ pub(in crate::redis) fn attempt(
     }
 
     let waiters = &call.region.feeds.waiters;
-    if !waiters.has_space(waits) && !waiters.contains(waiter) {
-        return Err("TRYAGAIN the command cannot block, because clients already wait for 500,000 keys. Wait for fewer keys".into());
+    if !waiters.has_space(call.request.user, waits) && !waiters.contains(waiter) {
+        return Err("TRYAGAIN the command cannot block, because clients already wait for 500,000 keys, or this \
+            user's clients for 250,000. Wait for fewer keys".into());
     }
 
     Ok(queues)

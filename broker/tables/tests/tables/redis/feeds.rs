@@ -3,7 +3,7 @@
 use super::*;
 use raftline_proto::redis::feed_event::Event;
 use raftline_proto::redis::{FeedPoll, FeedUpdate, SubscriptionChange, Waiter};
-use raftline_tables::redis::limits::{FEED_TIMEOUT, WAKE_TIMEOUT};
+use raftline_tables::redis::limits::{FEED_TIMEOUT, USER_WAITS_MAX, WAKE_TIMEOUT};
 
 /// A broker's end of a feed.
 struct Feed {
@@ -129,6 +129,35 @@ fn one_waiter_is_woken_at_a_time_and_a_newcomer_cannot_overtake_it() {
         assert_eq!(feed.events(leader), "wake 2");
         assert_eq!(feed.attempt(leader, 2, pop), popped);
     }
+}
+
+#[test]
+fn one_user_cannot_take_all_waits() {
+    let leader = &mut Leader::new(0, "0");
+    let mut feed = Feed::open(leader);
+    let feed_id = feed.poll.feed;
+    let pop = request(encoded(&format!("BLPOP {} 0", numbered("q#", 1000))));
+    let attempt = |leader: &mut Leader, id, user| {
+        let commands = Commands {
+            waiter: Some(Waiter { feed: feed_id, id }),
+            user,
+            ..pop.clone()
+        };
+        text(&leader.step(Operation::Commands(commands)).unwrap())
+    };
+
+    for id in 0..USER_WAITS_MAX as u64 / 1000 {
+        assert_eq!(attempt(leader, id, 1), "BLOCKED");
+    }
+    assert!(attempt(leader, 1000, 1).starts_with("TRYAGAIN"));
+    assert_eq!(attempt(leader, 1001, 3), "BLOCKED");
+
+    let departure = FeedUpdate {
+        departed_waiters: vec![0],
+        ..FeedUpdate::default()
+    };
+    feed.update(leader, departure);
+    assert_eq!(attempt(leader, 1000, 1), "BLOCKED");
 }
 
 #[test]

@@ -444,6 +444,57 @@ async fn a_bound_users_keys_channels_and_connections_are_apart_from_others() {
     secured.stop().await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_users_slow_scripts_wait_while_other_commands_continue() {
+    let (secured, _) = start().await;
+    let mut other = bound_bob(&secured).await;
+    let mut scripts = RedisConnection::open(&secured).await;
+    let mut same_user = RedisConnection::open(&secured).await;
+    assert_eq!(same_user.ask(&["SET", "key", "1"]).await, "+OK");
+
+    let script = encode_command(&["EVAL", "for i = 1, 2e7 do end return 1", "0"]);
+    scripts.0.write_all(&script.repeat(12)).await.unwrap();
+
+    // Without shares, each write would wait for another script, and all scripts would have ended by now.
+    for _ in 0..10 {
+        assert_eq!(other.ask(&["SET", "key", "1"]).await, "+OK");
+        assert_eq!(same_user.ask(&["SET", "key", "1"]).await, "+OK");
+    }
+
+    assert_eq!(scripts.line().await, ":1");
+    let further_replies = String::from_utf8_lossy(scripts.0.buffer()).lines().count();
+    assert!(further_replies < 10, "{further_replies}");
+
+    // A delayed script runs in the end.
+    for _ in 0..=further_replies {
+        assert_eq!(scripts.line().await, ":1");
+    }
+    secured.stop().await;
+}
+
+/// Creates `bob` with his own Redis table, and returns a connection of his.
+async fn bound_bob(secured: &SecuredBroker) -> RedisConnection {
+    add_bob(secured).await;
+    let binding = api::TableBinding {
+        user: "bob".into(),
+        api: "redis".into(),
+        table: Some("jobs".into()),
+    };
+    let bound = secured
+        .grpc()
+        .bind_table(secured.request_as("root", binding))
+        .await;
+    assert_eq!(bound.unwrap().into_inner().error, None);
+
+    let mut bob = RedisConnection::open(secured).await;
+    assert_eq!(bob.ask(&["AUTH", "bob", "pencil"]).await, "+OK");
+    eventually_async("the binding", async || {
+        bob.ask(&["EXISTS", "key"]).await == ":0"
+    })
+    .await;
+    bob
+}
+
 /// Creates the user `bob`, who may use only the new Redis table `jobs`.
 async fn add_bob(secured: &SecuredBroker) {
     let table = api::CreateTopicRequest {

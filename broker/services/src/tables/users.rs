@@ -1,0 +1,46 @@
+//! Each user's shares of what the Redis clients of a broker have in common.
+
+use crate::broker::Broker;
+use parking_lot::Mutex;
+use raftline_config::security::AclMode;
+use raftline_tables::redis::user_id;
+use std::collections::HashMap;
+use std::sync::{Arc, Weak};
+
+/// The shares that all connections of one user draw from.
+pub struct UserShares {
+    /// The number by which regions know the user.
+    pub(super) id: u64,
+}
+
+/// The shares of the users who have a connection, by principal.
+#[derive(Default)]
+pub(super) struct Users(Mutex<HashMap<Arc<str>, Weak<UserShares>>>);
+
+impl Broker {
+    /// Returns a principal's shares, or `None` if ACLs are not enforced. Clients are then trusted, and usually all have
+    /// the same principal.
+    pub fn redis_shares(&self, principal: &Arc<str>) -> Option<Arc<UserShares>> {
+        if self.security.config.acls != AclMode::Enforce {
+            return None;
+        }
+
+        let mut users = self.tables.users.0.lock();
+        if let Some(shares) = users.get(principal).and_then(Weak::upgrade) {
+            return Some(shares);
+        }
+
+        let shares = Arc::new(UserShares::new(principal));
+        users.retain(|_, other| other.strong_count() > 0);
+        users.insert(Arc::clone(principal), Arc::downgrade(&shares));
+        Some(shares)
+    }
+}
+
+impl UserShares {
+    pub(super) fn new(principal: &str) -> Self {
+        Self {
+            id: user_id(principal),
+        }
+    }
+}
