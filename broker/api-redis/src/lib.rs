@@ -5,7 +5,7 @@
 //! In reading order: this file (the listener), `connection`, `input`, `input_memory` and `output` (the socket),
 //! `session` (a connection's
 //! pipeline), `transaction`, `local_commands` (the table of the commands that need no region), `login`, `introspection`
-//! and `cluster`; then `databases`, `scripts`, `blocking` and `subscriptions`.
+//! and `cluster`; then `databases`, `scripts`, `blocking`, `subscriptions` and `subscription_memory`.
 //! Monitoring is in `clients`, `client_commands`, `statistics`, `slow_log` and `info`.
 //! The data commands are in `raftline_tables::redis::commands`.
 
@@ -27,6 +27,7 @@ mod scripts;
 mod session;
 mod slow_log;
 mod statistics;
+mod subscription_memory;
 mod subscriptions;
 mod transaction;
 

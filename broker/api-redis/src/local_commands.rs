@@ -155,8 +155,7 @@ impl Session {
             .reserve(reply.len())
             .await
             .or(Err(Closed))?;
-        let shared = &self.listener.broker.budgets.redis_replies;
-        self.pipeline.push_reply(shared.hold(reply.into(), memory));
+        self.pipeline.push_large_reply(reply.into(), memory);
         Ok(())
     }
 

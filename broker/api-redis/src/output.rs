@@ -7,7 +7,7 @@ use raftline_services::limits::SHARED_RESPONSE_BYTES_MIN;
 use std::io;
 use std::sync::Arc;
 use tokio::io::{AsyncWrite, AsyncWriteExt};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::sync::{AcquireError, OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::timeout;
 
 /// The connection has ended, or must end.
@@ -15,11 +15,16 @@ pub(crate) struct Closed;
 
 /// The sending side of the queue.
 pub(crate) struct ReplyQueue {
-    sender: mpsc::UnboundedSender<(Bytes, OwnedSemaphorePermit)>,
+    sender: mpsc::UnboundedSender<(Bytes, QueuedMemory)>,
     /// The connection's own allowance, which keeps it working when other clients have used up the shared budget.
     own: Arc<Semaphore>,
     shared: Arc<Semaphore>,
+    /// The part of `shared` that the connection's user may take, if shares apply.
+    pub user_share: Option<Arc<Semaphore>>,
 }
+
+/// The permits of the connection's allowance, or those of the shared budget and of the user's share.
+type QueuedMemory = (OwnedSemaphorePermit, Option<OwnedSemaphorePermit>);
 
 /// Returns a queue, and the future that writes its content until the queue is dropped.
 pub(crate) fn output(
@@ -42,6 +47,7 @@ pub(crate) fn output(
             sender,
             own: Arc::new(Semaphore::new(OWN_REPLY_KIBIBYTES as usize)),
             shared,
+            user_share: None,
         },
         writing,
     )
@@ -83,7 +89,7 @@ impl ReplyQueue {
                 .await
                 .or(Err(Closed))?;
 
-            self.sender.send((piece, memory)).or(Err(Closed))?;
+            self.sender.send((piece, (memory, None))).or(Err(Closed))?;
         }
 
         Ok(())
@@ -94,11 +100,46 @@ impl ReplyQueue {
         let kibibytes = u32::try_from(counted.div_ceil(1024)).unwrap_or(u32::MAX);
         let memory = tokio::select! {
             biased;
-            memory = Arc::clone(&self.own).acquire_many_owned(kibibytes) => memory,
-            memory = Arc::clone(&self.shared).acquire_many_owned(kibibytes) => memory,
+            memory = Arc::clone(&self.own).acquire_many_owned(kibibytes) => memory.map(|own| (own, None)),
+            memory = self.reserve_shared(kibibytes) => memory,
         };
         self.sender
             .send((replies, memory.or(Err(Closed))?))
             .or(Err(Closed))
+    }
+
+    async fn reserve_shared(&self, kibibytes: u32) -> Result<QueuedMemory, AcquireError> {
+        // The share comes first, so that a user who has used it up does not queue ahead of others.
+        let share = match &self.user_share {
+            Some(share) => Some(Arc::clone(share).acquire_many_owned(kibibytes).await?),
+            None => None,
+        };
+
+        let shared = Arc::clone(&self.shared)
+            .acquire_many_owned(kibibytes)
+            .await?;
+        Ok((shared, share))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures_util::FutureExt as _;
+
+    #[test]
+    fn unread_replies_wait_once_they_have_taken_their_users_share() {
+        let shared = Arc::new(Semaphore::new(1000));
+        let (mut queue, _unwritten) = output(tokio::io::sink(), Arc::clone(&shared));
+        queue.user_share = Some(Arc::new(Semaphore::new(100)));
+
+        let reply = Bytes::from(vec![0; 1024]);
+        let mut queued = 0;
+        while queue.send(vec![reply.clone()]).now_or_never().is_some() {
+            queued += 1;
+        }
+
+        assert_eq!(queued, OWN_REPLY_KIBIBYTES + 100);
+        assert_eq!(shared.available_permits(), 900);
     }
 }

@@ -118,6 +118,7 @@ impl Session {
     /// Lets further commands count against the shares of the current user.
     pub fn update_shares(&mut self) {
         let user = self.listener.broker.redis_shares(&self.context.principal);
+        self.output.user_share = user.as_ref().map(|user| Arc::clone(&user.replies));
         self.pipeline.set_user(user);
     }
 

@@ -1,13 +1,11 @@
 //! A connection's subscriptions. While it stays open, it receives every message that was published after the
 //! confirmation of a subscription, once and in order. If a message may have been lost, the connection is closed.
 
-use crate::limits::{
-    CHANNEL_BYTES_MAX, CONNECTION_SUBSCRIPTIONS_BYTES, MESSAGE_BATCH_BYTES,
-    SUBSCRIPTION_CHANGES_MAX, SUBSCRIPTION_OVERHEAD_BYTES,
-};
+use crate::limits::{CHANNEL_BYTES_MAX, MESSAGE_BATCH_BYTES, SUBSCRIPTION_CHANGES_MAX};
 use crate::local_commands::shown;
 use crate::output::Closed;
 use crate::session::{Refusal, Session};
+use crate::subscription_memory::SubscriptionMemory;
 use bytes::Bytes;
 use raftline_proto::access::{Operation, QuotaKind};
 use raftline_proto::redis::SubscriptionKind::{Channel, Pattern, ShardChannel};
@@ -19,7 +17,6 @@ use raftline_tables::redis::CHANNELS_PARTITION;
 use raftline_tables::redis::commands::Access;
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use tokio::sync::OwnedSemaphorePermit;
 
 /// The channels and patterns of one connection. Dropping them unsubscribes.
 pub(crate) struct Subscriptions {
@@ -28,7 +25,7 @@ pub(crate) struct Subscriptions {
     table: Arc<str>,
     feed: Arc<RegionFeed>,
     mailbox: Arc<Mailbox>,
-    memory: OwnedSemaphorePermit,
+    memory: SubscriptionMemory,
     _counted: Arc<()>,
 }
 
@@ -74,21 +71,26 @@ impl Subscriptions {
         }
     }
 
-    /// Adds a name whose memory is reserved, or removes one. Returns false if nothing has changed.
-    fn apply(&mut self, command: SubscriptionCommand, name: &[u8]) -> bool {
+    /// Adds a name whose memory is reserved, or removes one. Returns `None` if nothing has changed, and otherwise
+    /// the name. The feed must share its bytes, because the reservation covers only one copy.
+    fn apply(&mut self, command: SubscriptionCommand, name: &[u8]) -> Option<Bytes> {
         let names = &mut self.names[command.kind as usize];
-        let has_changed = if command.is_added {
-            names.insert(Bytes::copy_from_slice(name))
+        let changed = if !command.is_added {
+            names.take(name)
+        } else if names.contains(name) {
+            None
         } else {
-            names.remove(name)
+            let added = Bytes::copy_from_slice(name);
+            names.insert(added.clone());
+            Some(added)
         };
 
         // A repeated subscription returns its memory, as an ended one does.
-        if has_changed != command.is_added {
-            drop(self.memory.split(cost(name)));
+        if changed.is_some() != command.is_added {
+            self.memory.release(command.kind, name);
         }
 
-        has_changed
+        changed
     }
 
     fn report(&self, kind: SubscriptionKind, names: Vec<Bytes>, is_added: bool) {
@@ -144,7 +146,7 @@ impl Session {
         }
 
         if command.is_added {
-            match self.admit_subscriptions(names).await {
+            match self.admit_subscriptions(command.kind, names).await {
                 Ok(memory) => self.open_subscriptions(memory).await?,
                 Err(refusal) => return Ok(Err(refusal)),
             }
@@ -206,8 +208,9 @@ impl Session {
 
     async fn admit_subscriptions(
         &mut self,
+        kind: SubscriptionKind,
         names: &[&[u8]],
-    ) -> Result<OwnedSemaphorePermit, Refusal> {
+    ) -> Result<SubscriptionMemory, Refusal> {
         self.authorize(Access::Read).await?;
         self.listener.broker.tables.check_redis_extensions()?;
         self.admit_read().await?;
@@ -216,22 +219,12 @@ impl Session {
             return Err("ERR a channel name or pattern may have at most 4,096 bytes".into());
         }
 
-        let held = self
-            .subscriptions
-            .as_ref()
-            .map_or(0, |subscriptions| subscriptions.memory.num_permits());
-        let needed: usize = names.iter().map(|name| cost(name)).sum();
-        let permits = u32::try_from(needed)
-            .ok()
-            .filter(|_| held + needed <= CONNECTION_SUBSCRIPTIONS_BYTES);
-
-        let budget = Arc::clone(&self.listener.subscription_memory);
-        permits
-            .and_then(|permits| budget.try_acquire_many_owned(permits).ok())
-            .ok_or_else(|| TOO_MANY.into())
+        let budget = &self.listener.subscription_memory;
+        let held = self.subscriptions.as_ref().map(|own| &own.memory);
+        SubscriptionMemory::reserve(budget, self.pipeline.user(), held, (kind, names))
     }
 
-    async fn open_subscriptions(&mut self, memory: OwnedSemaphorePermit) -> Result<(), Closed> {
+    async fn open_subscriptions(&mut self, memory: SubscriptionMemory) -> Result<(), Closed> {
         if let Some(subscriptions) = &mut self.subscriptions {
             subscriptions.memory.merge(memory);
             return Ok(());
@@ -249,7 +242,7 @@ impl Session {
             .feed(group)
             .await
             .ok_or(Closed)?;
-        let mailbox = feed.mailbox(self.closing.clone());
+        let mailbox = feed.mailbox(self.closing.clone(), memory.user().cloned());
 
         self.subscriptions = Some(Box::new(Subscriptions {
             names: Default::default(),
@@ -294,12 +287,8 @@ impl Session {
 
         for name in names {
             let name = name.as_ref();
-            if self
-                .subscriptions
-                .as_mut()
-                .is_some_and(|own| own.apply(command, name))
-            {
-                changed.push(Bytes::copy_from_slice(name));
+            if let Some(own) = &mut self.subscriptions {
+                changed.extend(own.apply(command, name));
             }
 
             self.write_confirmation(command, Some(name), &mut confirmations);
@@ -389,10 +378,3 @@ impl Session {
         self.require(Operation::Read).or(Err(Closed))
     }
 }
-
-const fn cost(name: &[u8]) -> usize {
-    name.len() + SUBSCRIPTION_OVERHEAD_BYTES
-}
-
-const TOO_MANY: &str = "ERR no subscription was added, because a connection can have about 100,000, and a broker \
-    about 400,000. Unsubscribe from some channels, or use a pattern";

@@ -4,6 +4,7 @@
 use super::Tables;
 use super::mailbox::{ChannelMessage, Letter, Mailbox};
 use super::replicas::TableReplicas;
+use super::users::UserShares;
 use crate::limits::{FEED_IDLE_POLLS, REDIS_REQUEST_BYTES};
 use bytes::Bytes;
 use futures_util::FutureExt as _;
@@ -48,8 +49,8 @@ struct FeedClients {
     waiters: HashMap<u64, Arc<Notify>>,
     last_waiter: u64,
     departed_waiters: Vec<u64>,
-    /// The mailboxes of each channel or pattern, by their address in memory.
-    subscribers: HashMap<(SubscriptionKind, Bytes), HashMap<usize, Arc<Mailbox>>>,
+    /// The mailbox of each subscription, by the channel or pattern and the mailbox's address in memory.
+    subscribers: BTreeMap<(SubscriptionKind, Bytes, usize), Arc<Mailbox>>,
     unsent: VecDeque<(Arc<Mailbox>, SubscriptionChange)>,
     /// The changes that the leader has not confirmed, each with the number of its update.
     sent: VecDeque<(u64, Arc<Mailbox>, SubscriptionChange)>,
@@ -111,8 +112,13 @@ impl RegionFeed {
     }
 
     /// Creates a subscriber's queue, which cancels `closing` if it overflows.
-    pub fn mailbox(&self, closing: CancellationToken) -> Arc<Mailbox> {
-        Arc::new(Mailbox::new(closing, Arc::clone(&self.set.backlog_bytes)))
+    pub fn mailbox(
+        &self,
+        closing: CancellationToken,
+        user: Option<Arc<UserShares>>,
+    ) -> Arc<Mailbox> {
+        let total_bytes = Arc::clone(&self.set.backlog_bytes);
+        Arc::new(Mailbox::new(closing, total_bytes, user))
     }
 
     /// Adds subscriptions that a mailbox lacks, or removes some that it has. The mailbox gets a confirmation, after the
@@ -246,16 +252,10 @@ impl FeedClients {
             let address = Arc::as_ptr(&mailbox).addr();
 
             for name in &change.names {
-                let key = (change.kind(), name.clone());
-                let mailboxes = self.subscribers.entry(key.clone()).or_default();
-
+                let key = (change.kind(), name.clone(), address);
                 if change.is_added {
-                    mailboxes.insert(address, Arc::clone(&mailbox));
+                    self.subscribers.insert(key, Arc::clone(&mailbox));
                 } else {
-                    mailboxes.remove(&address);
-                }
-
-                if mailboxes.is_empty() {
                     self.subscribers.remove(&key);
                 }
             }
@@ -282,14 +282,24 @@ impl FeedClients {
         let patterns = patterns
             .into_iter()
             .map(|pattern| (SubscriptionKind::Pattern, pattern));
-        for key in [(kind, channel)].into_iter().chain(patterns) {
-            let Some(((kind, name), mailboxes)) = self.subscribers.get_key_value(&key) else {
-                continue;
-            };
+        let mut by_user = BTreeMap::<u64, Arc<ChannelMessage>>::new();
 
-            for mailbox in mailboxes.values() {
-                let pattern = (*kind == SubscriptionKind::Pattern).then(|| name.clone());
-                mailbox.push(Letter::Message(Arc::clone(&message), pattern));
+        for (kind, name) in [(kind, channel)].into_iter().chain(patterns) {
+            let subscriptions = (kind, name.clone(), 0)..=(kind, name, usize::MAX);
+
+            for ((_, name, _), mailbox) in self.subscribers.range(subscriptions) {
+                let counted = match &mailbox.user {
+                    Some(user) => {
+                        let counted = by_user
+                            .entry(user.id)
+                            .or_insert_with(|| message.for_user(user));
+                        Arc::clone(counted)
+                    }
+                    None => Arc::clone(&message),
+                };
+
+                let pattern = (kind == SubscriptionKind::Pattern).then(|| name.clone());
+                mailbox.push(Letter::Message(counted, pattern));
             }
         }
     }

@@ -86,7 +86,7 @@ impl Tables {
         } else {
             combine(&name, replies, protocol)
         };
-        Ok(memory.shared.hold(combined, memory.account.empty()))
+        Ok(memory.hold(combined, memory.account.empty()))
     }
 }
 

@@ -1,6 +1,8 @@
 //! The messages that wait for one Redis subscriber. A publisher never waits for a subscriber, so one that falls too far
 //! behind is disconnected.
 
+use super::limits::USER_BACKLOGS_BYTES;
+use super::users::UserShares;
 use crate::limits::{
     SUBSCRIBER_BACKLOG_BYTES_MAX, SUBSCRIBER_BACKLOG_BYTES_MIN, SUBSCRIBER_BACKLOGS_BYTES,
 };
@@ -21,6 +23,7 @@ pub struct Mailbox {
     backlog: Mutex<Backlog>,
     arrival: Notify,
     total_bytes: Arc<AtomicUsize>,
+    pub(super) user: Option<Arc<UserShares>>,
 }
 
 #[derive(Default)]
@@ -42,16 +45,23 @@ pub struct ChannelMessage {
     pub kind: SubscriptionKind,
     pub channel: Bytes,
     pub payload: Bytes,
+    /// The unread bytes of the broker, or of one user if this is that user's reference to another message.
     total_bytes: Arc<AtomicUsize>,
+    _original: Option<Arc<ChannelMessage>>,
 }
 
 impl Mailbox {
-    pub(super) fn new(closing: CancellationToken, total_bytes: Arc<AtomicUsize>) -> Self {
+    pub(super) fn new(
+        closing: CancellationToken,
+        total_bytes: Arc<AtomicUsize>,
+        user: Option<Arc<UserShares>>,
+    ) -> Self {
         Self {
             closing,
             backlog: Mutex::default(),
             arrival: Notify::new(),
             total_bytes,
+            user,
         }
     }
 
@@ -67,7 +77,7 @@ impl Mailbox {
         let letter = backlog.letters.pop_front()?;
 
         backlog.bytes -= letter.bytes();
-        self.total_bytes.fetch_sub(size_of::<Letter>(), Relaxed);
+        self.release_letters(1);
         if backlog.letters.is_empty() {
             backlog.letters.shrink_to(LETTERS_KEPT);
         }
@@ -81,11 +91,16 @@ impl Mailbox {
         }
 
         let total_bytes = self.total_bytes.fetch_add(size_of::<Letter>(), Relaxed);
-        let bytes_max = if total_bytes > SUBSCRIBER_BACKLOGS_BYTES {
-            SUBSCRIBER_BACKLOG_BYTES_MIN
-        } else {
-            SUBSCRIBER_BACKLOG_BYTES_MAX
+        let user_bytes = match &self.user {
+            Some(user) => user.backlog_bytes.fetch_add(size_of::<Letter>(), Relaxed),
+            None => 0,
         };
+        let bytes_max =
+            if total_bytes > SUBSCRIBER_BACKLOGS_BYTES || user_bytes > USER_BACKLOGS_BYTES {
+                SUBSCRIBER_BACKLOG_BYTES_MIN
+            } else {
+                SUBSCRIBER_BACKLOG_BYTES_MAX
+            };
 
         let mut backlog = self.backlog.lock();
         backlog.bytes += letter.bytes();
@@ -107,8 +122,15 @@ impl Mailbox {
 
     fn clear(&self) {
         let backlog = std::mem::take(&mut *self.backlog.lock());
-        self.total_bytes
-            .fetch_sub(backlog.letters.len() * size_of::<Letter>(), Relaxed);
+        self.release_letters(backlog.letters.len());
+    }
+
+    fn release_letters(&self, count: usize) {
+        let bytes = count * size_of::<Letter>();
+        self.total_bytes.fetch_sub(bytes, Relaxed);
+        if let Some(user) = &self.user {
+            user.backlog_bytes.fetch_sub(bytes, Relaxed);
+        }
     }
 }
 
@@ -141,9 +163,23 @@ impl ChannelMessage {
             channel,
             payload,
             total_bytes,
+            _original: None,
         };
         message.total_bytes.fetch_add(message.bytes(), Relaxed);
         message
+    }
+
+    /// Returns a reference for all subscribers of one user. It counts against that user until they have read it.
+    pub(super) fn for_user(self: &Arc<Self>, user: &UserShares) -> Arc<Self> {
+        user.backlog_bytes.fetch_add(self.bytes(), Relaxed);
+
+        Arc::new(Self {
+            kind: self.kind,
+            channel: self.channel.clone(),
+            payload: self.payload.clone(),
+            total_bytes: Arc::clone(&user.backlog_bytes),
+            _original: Some(Arc::clone(self)),
+        })
     }
 
     fn bytes(&self) -> usize {
@@ -169,7 +205,7 @@ mod tests {
         let total = Arc::new(AtomicUsize::new(0));
         let payload = Bytes::from(vec![0; 1 << 20]);
         let mailboxes: Vec<_> = (0..50)
-            .map(|_| Mailbox::new(CancellationToken::new(), Arc::clone(&total)))
+            .map(|_| Mailbox::new(CancellationToken::new(), Arc::clone(&total), None))
             .collect();
 
         for _ in 0..33 {
@@ -190,6 +226,44 @@ mod tests {
                 .iter()
                 .all(|mailbox| mailbox.closing.is_cancelled())
         );
+        assert_eq!(total.load(Relaxed), 0);
+    }
+
+    #[test]
+    fn one_users_unread_messages_do_not_disconnect_anothers_subscriber() {
+        let total = Arc::new(AtomicUsize::new(0));
+        let [idle_user, other_user] = ["idle", "other"].map(|name| Arc::new(UserShares::new(name)));
+        let open = |user: &Arc<UserShares>| {
+            Mailbox::new(
+                CancellationToken::new(),
+                Arc::clone(&total),
+                Some(Arc::clone(user)),
+            )
+        };
+
+        let payload = Bytes::from(vec![0; 8 << 20]);
+        let send = |mailbox: &Mailbox, user: &UserShares| {
+            let message = Arc::new(ChannelMessage::new(
+                SubscriptionKind::Channel,
+                Bytes::new(),
+                payload.clone(),
+                Arc::clone(&total),
+            ));
+            mailbox.push(Letter::Message(message.for_user(user), None));
+        };
+
+        // Without a share, these would hold 120 of the broker's 128 MiB.
+        let idle = [(); 5].map(|()| open(&idle_user));
+        for mailbox in idle.iter().cycle().take(15) {
+            send(mailbox, &idle_user);
+        }
+
+        let other = open(&other_user);
+        send(&other, &other_user);
+        assert!(!other.closing.is_cancelled());
+
+        drop((idle, other));
+        assert_eq!(idle_user.backlog_bytes.load(Relaxed), 0);
         assert_eq!(total.load(Relaxed), 0);
     }
 }

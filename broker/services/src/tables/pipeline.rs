@@ -5,7 +5,7 @@ use super::limits::TIME_SHARE_WAIT_MAX;
 use super::shared_responses::SharedResponses;
 use super::users::UserShares;
 use super::{OpenError, Tables};
-use crate::admission::response_memory::ResponseAccount;
+use crate::admission::response_memory::{ResponseAccount, ResponseMemory};
 use crate::budgets::Budgets;
 use crate::limits::{
     REDIS_HELD_REPLY_BYTES, REDIS_REQUEST_BYTES, TABLE_LARGE_GUESS_BYTES, TABLE_REQUEST_TIMEOUT,
@@ -68,7 +68,7 @@ pub struct Pipeline {
 /// The source of the memory for a client's replies, and the shares of the client's user.
 pub(super) struct ReplyMemory {
     pub account: Arc<ResponseAccount>,
-    pub shared: Arc<SharedResponses>,
+    shared: Arc<SharedResponses>,
     user: Option<Arc<UserShares>>,
     /// The expected size of a region's next answer, judged by the last.
     guess: usize,
@@ -114,6 +114,14 @@ enum Step {
     Answered(Bytes),
     /// The step ends with a closed connection.
     Cut,
+}
+
+impl ReplyMemory {
+    /// Returns the same bytes, which count against the shared pool or against `reserved` until they are dropped.
+    pub fn hold(&self, reply: Bytes, reserved: ResponseMemory) -> Bytes {
+        let share = self.user.as_ref().map(|user| &user.replies);
+        self.shared.hold_within(share, reply, reserved)
+    }
 }
 
 impl RegionFailure {
@@ -193,6 +201,10 @@ impl Pipeline {
         }
     }
 
+    pub fn user(&self) -> Option<&Arc<UserShares>> {
+        self.memory.user.as_ref()
+    }
+
     /// Sets the shares that the steps count against. They may change only while the pipeline is empty.
     pub fn set_user(&mut self, user: Option<Arc<UserShares>>) {
         self.memory.user = user;
@@ -221,6 +233,12 @@ impl Pipeline {
 
     pub fn push_error(&mut self, text: &str) {
         self.push_reply(error_reply(text));
+    }
+
+    /// Does the same as [`Pipeline::push_reply`] for a reply whose memory is reserved.
+    pub fn push_large_reply(&mut self, reply: Bytes, reserved: ResponseMemory) {
+        let held = self.memory.hold(reply, reserved);
+        self.push_reply(held);
     }
 
     /// Removes the first step, if it has been answered.
@@ -527,7 +545,7 @@ impl Tables {
                 }
 
                 Ok(Replies {
-                    replies: memory.shared.hold(answer.replies, reserved),
+                    replies: memory.hold(answer.replies, reserved),
                     ..answer
                 })
             }

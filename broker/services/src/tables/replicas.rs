@@ -182,7 +182,20 @@ impl TableMachine for Region {
     }
 
     fn decode_request(encoded: Bytes) -> Option<Self::Request> {
-        RegionRequest::decode(encoded).ok()?.operation
+        let mut operation = RegionRequest::decode(encoded).ok()?.operation?;
+
+        // The leader keeps these names, and a slice would keep its whole message allocated.
+        if let redis::Operation::Update(update) = &mut operation {
+            for name in update
+                .changes
+                .iter_mut()
+                .flat_map(|change| &mut change.names)
+            {
+                *name = Bytes::copy_from_slice(name);
+            }
+        }
+
+        Some(operation)
     }
 
     fn encode_answer(answer: Self::Answer) -> Vec<u8> {

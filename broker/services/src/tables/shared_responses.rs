@@ -24,6 +24,7 @@ pub struct SharedResponses {
 struct StoredResponse {
     encoded: Bytes,
     _memory: OwnedSemaphorePermit,
+    _share: Option<OwnedSemaphorePermit>,
 }
 
 /// One client's reference to a response.
@@ -40,13 +41,27 @@ impl SharedResponses {
 
     /// Returns the same bytes, which count against this pool or against `memory` until their last slice is dropped.
     pub fn hold(&self, encoded: Bytes, memory: ResponseMemory) -> Bytes {
-        match self.find_or_store(&encoded) {
+        self.hold_within(None, encoded, memory)
+    }
+
+    /// Does the same as [`SharedResponses::hold`], but uses the pool only if `share` has a permit for each KiB too.
+    pub fn hold_within(
+        &self,
+        share: Option<&Arc<Semaphore>>,
+        encoded: Bytes,
+        memory: ResponseMemory,
+    ) -> Bytes {
+        match self.find_or_store(share, &encoded) {
             Some(stored) => Bytes::from_owner(ResponseHandle(stored)),
             None => memory.attach(encoded),
         }
     }
 
-    fn find_or_store(&self, encoded: &Bytes) -> Option<Arc<StoredResponse>> {
+    fn find_or_store(
+        &self,
+        share: Option<&Arc<Semaphore>>,
+        encoded: &Bytes,
+    ) -> Option<Arc<StoredResponse>> {
         if encoded.len() < SHARED_RESPONSE_BYTES_MIN {
             return None;
         }
@@ -66,7 +81,12 @@ impl SharedResponses {
         }
 
         let kibibytes = u32::try_from(encoded.len().div_ceil(1024)).ok()?;
+        let share = match share {
+            Some(share) => Some(Arc::clone(share).try_acquire_many_owned(kibibytes).ok()?),
+            None => None,
+        };
         let stored = Arc::new(StoredResponse {
+            _share: share,
             _memory: Arc::clone(&self.kibibytes)
                 .try_acquire_many_owned(kibibytes)
                 .ok()?,
@@ -90,3 +110,23 @@ impl AsRef<[u8]> for ResponseHandle {
 
 /// The bytes at each end of a response that its fingerprint covers.
 const SAMPLE_BYTES: usize = 256;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_user_cannot_fill_the_pool() {
+        let pool = SharedResponses::new(4096);
+        let [first, second] = [(); 2].map(|()| Arc::new(Semaphore::new(1024)));
+        let response = |byte: u8| Bytes::from(vec![byte; 1 << 20]);
+
+        let held = pool.find_or_store(Some(&first), &response(1));
+        assert!(held.is_some());
+        assert!(pool.find_or_store(Some(&first), &response(2)).is_none());
+        assert!(pool.find_or_store(Some(&second), &response(2)).is_some());
+
+        drop(held);
+        assert!(pool.find_or_store(Some(&first), &response(2)).is_some());
+    }
+}

@@ -322,8 +322,8 @@ impl OpenFeed {
         let counts = &mut self.subscribers[change.kind() as usize];
 
         for name in &change.names {
-            // The name is copied, because it would keep its whole request allocated.
-            let count = counts.entry(Bytes::copy_from_slice(name)).or_default();
+            // On the subscriber's own broker, this shares the memory that the subscription has reserved.
+            let count = counts.entry(name.clone()).or_default();
 
             if change.is_added {
                 *count += 1;

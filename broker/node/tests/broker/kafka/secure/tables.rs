@@ -18,6 +18,7 @@ use raftline_proto::v3electionpb::election_client::ElectionClient;
 use raftline_proto::v3electionpb::{CampaignRequest, LeaderRequest};
 use raftline_proto::{TABLE_HEADER, api};
 use raftline_wait::eventually_async;
+use std::ops::Range;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -470,6 +471,55 @@ async fn a_users_slow_scripts_wait_while_other_commands_continue() {
         assert_eq!(scripts.line().await, ":1");
     }
     secured.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn one_user_cannot_take_all_subscriptions_or_patterns() {
+    let (secured, _) = start().await;
+    let mut other = bound_bob(&secured).await;
+
+    // Each name takes 4,352 bytes of subscriptions, and as a pattern 4,224 bytes of patterns.
+    let mut first = RedisConnection::open(&secured).await;
+    let mut second = RedisConnection::open(&secured).await;
+    assert_eq!(subscribe(&mut first, "PSUBSCRIBE", 0..240).await, ":240");
+    let refusal = subscribe(&mut second, "PSUBSCRIBE", 0..10).await;
+    assert!(refusal.contains("one user's patterns"), "{refusal}");
+    assert_eq!(subscribe(&mut other, "PSUBSCRIBE", 0..10).await, ":10");
+
+    assert_eq!(subscribe(&mut first, "PUNSUBSCRIBE", 0..10).await, ":230");
+    assert_eq!(subscribe(&mut second, "PSUBSCRIBE", 0..10).await, ":10");
+
+    for connection in [&mut first, &mut second] {
+        for start in (0..7400).step_by(1850) {
+            let reply = subscribe(connection, "SUBSCRIBE", start..start + 1850).await;
+            assert!(reply.starts_with(':'), "{reply}");
+        }
+    }
+
+    let mut third = RedisConnection::open(&secured).await;
+    let refusal = subscribe(&mut third, "SUBSCRIBE", 0..500).await;
+    assert!(refusal.contains("one user's subscriptions"), "{refusal}");
+    assert_eq!(subscribe(&mut other, "SUBSCRIBE", 0..500).await, ":510");
+    secured.stop().await;
+}
+
+/// Sends a command with one name of 4,096 bytes for each number. Returns the last line of its replies.
+async fn subscribe(redis: &mut RedisConnection, command: &str, numbers: Range<usize>) -> String {
+    let padding = "x".repeat(4090);
+    let names: Vec<_> = numbers
+        .map(|number| format!("*{number:05}{padding}"))
+        .collect();
+    let mut words = vec![command];
+    words.extend(names.iter().map(String::as_str));
+
+    // Each confirmation has six lines.
+    let mut line = redis.ask(&words).await;
+    if line == "*3" {
+        for _ in 1..6 * names.len() {
+            line = redis.line().await;
+        }
+    }
+    line
 }
 
 /// Creates `bob` with his own Redis table, and returns a connection of his.
