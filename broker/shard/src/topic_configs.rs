@@ -4,12 +4,13 @@
 //! a config, it accepts that value and rejects others with the reason. A value that asks for a weaker guarantee than
 //! Raftline gives is accepted too, such as fewer fsyncs or fewer replicas to wait for. Every default is valid, so a
 //! client can read all configs and write them back. Configs for Kafka's own file layout are stored and reported but
-//! have no effect, as their documentation says.
+//! have no effect, as their documentation says. [`capped`] has two exceptions, which are accepted with a warning.
 //!
 //! This file has [`ConfigKey`], the validation and [`Settings`]; [`tables`] has the rules for topics that are key-value
 //! tables, and [`machines`] those for the logs of state machines. [`table`] lists all keys. A test compares that list
 //! with `docs/topic-configs.md`.
 
+pub mod capped;
 pub mod defaults;
 pub mod links;
 pub mod machines;
@@ -257,12 +258,12 @@ pub fn check_config_level(
         _ => 0,
     };
 
-    if feature_level >= needed {
-        return Ok(());
-    }
-
-    let why = upgrade_hint(needed, feature_level);
-    Err(invalid(name, value, ConfigFault::Value(why)))
+    let checked = if feature_level < needed {
+        Err(upgrade_hint(needed, feature_level))
+    } else {
+        capped::check_level(name, value, feature_level)
+    };
+    checked.map_err(|why| invalid(name, value, ConfigFault::Value(why)))
 }
 
 /// Checks that a topic config with this name exists.
@@ -297,7 +298,11 @@ pub fn check_config_combination(
     if let Some(wanted) = MIN_INSYNC_REPLICAS.integer(configs) {
         let durability = durability(configs);
         let awaited = replicas_awaited(durability, replicas);
-        if usize::try_from(wanted).is_ok_and(|wanted| wanted > awaited) {
+
+        // Kafka caps the value at the replication factor. A majority of one or two replicas is all of them.
+        let awaits_all =
+            replicas <= 2 && matches!(durability, Durability::Quorum | Durability::Memory);
+        if !awaits_all && usize::try_from(wanted).is_ok_and(|wanted| wanted > awaited) {
             let why = match durability {
                 Durability::Quorum | Durability::Memory => format!(
                     "acks=all waits for a majority, which is {awaited} of the topic's {replicas} replicas. \
@@ -427,8 +432,10 @@ impl Settings {
     pub fn of(configs: &BTreeMap<String, String>) -> Self {
         let value = |key: &ConfigKey| key.integer(configs).unwrap_or_default();
         let cleanup = Cleanup::of(configs);
+        let message_bytes = u32::try_from(value(&MAX_MESSAGE_BYTES)).unwrap_or(u32::MAX);
+
         Self {
-            message_bytes_max: u32::try_from(value(&MAX_MESSAGE_BYTES)).unwrap_or(BATCH_BYTES_MAX),
+            message_bytes_max: message_bytes.min(BATCH_BYTES_MAX),
             retention_ms: Some(value(&RETENTION_MS)).filter(|ms| *ms >= 0 && cleanup.deletes()),
             retention_bytes: u64::try_from(value(&RETENTION_BYTES))
                 .ok()

@@ -6,7 +6,7 @@ use super::situation::{Plan, Situation, check_value_length};
 use crate::image::TopicImage;
 use crate::limits::{TOPIC_DEFAULT_BYTES_MAX, TOPIC_DEFAULTS_LEVEL};
 use crate::topic_configs::defaults::{SYNONYMS, topic_key};
-use crate::topic_configs::{check_config_combination, invalid, tiers};
+use crate::topic_configs::{capped, check_config_combination, invalid, tiers};
 use crate::types::{ConfigFault, ControllerReply};
 use crate::upgrade_hint::upgrade_hint;
 use alloc::collections::BTreeMap;
@@ -59,5 +59,6 @@ fn check(name: &str, value: &str, feature_level: u32) -> Result<(), ConfigFault>
         return Err(ConfigFault::Value(why));
     }
 
-    key.check(value).map_err(ConfigFault::Value)
+    key.check(value).map_err(ConfigFault::Value)?;
+    capped::check_level(key.name, value, feature_level).map_err(ConfigFault::Value)
 }

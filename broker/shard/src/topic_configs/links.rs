@@ -16,6 +16,7 @@ use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::{String, ToString};
 use core::fmt;
+use raftline_proto::limits::BATCH_BYTES_MAX;
 
 type Configs = BTreeMap<String, String>;
 
@@ -257,12 +258,21 @@ fn unsupported(key: &ConfigKey, value: &str) -> Unlinkable {
     }
 }
 
+/// A copy gets the limit that takes effect, which every feature level can store.
+const COPIED_MESSAGE_BYTES: ConfigKey = ConfigKey {
+    values: ValidValues::Integer {
+        min: 1,
+        max: BATCH_BYTES_MAX as i64,
+    },
+    ..MAX_MESSAGE_BYTES
+};
+
 const TOPIC_KEYS: &[ConfigKey] = &[
     CLEANUP_POLICY,
     DEAD_LETTERS_ENABLE,
     DELETE_RETENTION_MS,
     MAX_COMPACTION_LAG_MS,
-    MAX_MESSAGE_BYTES,
+    COPIED_MESSAGE_BYTES,
     MESSAGE_TIMESTAMP_AFTER_MAX_MS,
     MESSAGE_TIMESTAMP_BEFORE_MAX_MS,
     MESSAGE_TIMESTAMP_TYPE,

@@ -4,9 +4,7 @@ use super::ConfigDefault::{ReplicasAwaited, Value};
 use super::ConfigKind::{Boolean, Double, Int, List, Long, Text};
 use super::ValidValues::{AnyOf, Fraction, Free, Integer, Only, Words};
 use super::{ConfigDefault, ConfigKey, ConfigKind, ValidValues};
-use raftline_proto::limits::{
-    BATCH_BYTES_MAX, BATCH_DECOMPRESSED_BYTES_MAX, TOPIC_CONFIGS_MAX, VOTERS_MAX,
-};
+use raftline_proto::limits::{BATCH_DECOMPRESSED_BYTES_MAX, TOPIC_CONFIGS_MAX, VOTERS_MAX};
 
 const fn key(
     name: &'static str,
@@ -41,9 +39,10 @@ pub(crate) const MAX_MESSAGE_BYTES: ConfigKey = key(
     Value("1048588"),
     Integer {
         min: 1,
-        max: BATCH_BYTES_MAX as i64,
+        max: i32::MAX as i64,
     },
-    "The maximum size of a record batch, in bytes. For a compressed batch, the compressed size counts.",
+    "The maximum size of a record batch, in bytes. For a compressed batch, the compressed size counts. \
+     A batch above 16 MiB is rejected even if this value is higher.",
 );
 
 pub(super) const MESSAGE_TIMESTAMP_TYPE: ConfigKey = key(
@@ -192,7 +191,8 @@ pub(crate) const MIN_INSYNC_REPLICAS: ConfigKey = key(
     },
     "The minimum number of replicas that must have a record before an acks=all request is acknowledged. By \
      default, Raftline waits for a majority of the replicas: a lower value changes nothing, and a higher one \
-     is rejected. If raftline.durability is leader or none, only 1 is accepted.",
+     is rejected unless the topic has only one or two replicas. If raftline.durability is leader or none, only \
+     1 is accepted.",
 );
 
 pub(super) const RAFTLINE_DURABILITY: ConfigKey = key(

@@ -94,12 +94,12 @@ fn invalid_values_are_rejected_with_the_reason() {
         (
             "max.message.bytes",
             "1e6",
-            "not a whole number; it must be from 1 to 16777216",
+            "not a whole number; it must be from 1 to 2147483647",
         ),
         (
             "max.message.bytes",
-            "16777217",
-            "out of range; it must be from 1 to 16777216",
+            "2147483648",
+            "out of range; it must be from 1 to 2147483647",
         ),
         (
             "min.insync.replicas",
@@ -217,14 +217,14 @@ fn values_are_parsed_as_leniently_as_in_kafka() {
 }
 
 #[test]
-fn min_insync_replicas_cannot_exceed_a_majority() {
+fn min_insync_replicas_cannot_exceed_a_majority_unless_that_is_all_replicas() {
     for replicas in 1..=VOTERS_MAX {
         let majority = replicas / 2 + 1;
         for wanted in 1..=VOTERS_MAX {
             let set = configs(&[("min.insync.replicas", &wanted.to_string())]);
             assert_eq!(
                 check_config_combination(&set, replicas).is_ok(),
-                wanted <= majority,
+                wanted.min(replicas) <= majority,
                 "{wanted} of {replicas}"
             );
         }
@@ -266,6 +266,45 @@ fn min_insync_replicas_cannot_exceed_a_majority() {
         ("raftline.durability", "memory"),
     ]);
     assert_eq!(check_config_combination(&memory, 3), Ok(()));
+}
+
+#[test]
+fn a_high_message_limit_is_capped_and_stored_only_once_all_brokers_can_read_it() {
+    let name = "max.message.bytes";
+    let level = capped::CAPPED_MESSAGE_BYTES_LEVEL;
+    let settings = Settings::of(&configs(&[(name, "52428800")]));
+    assert_eq!(settings.message_bytes_max, BATCH_BYTES_MAX);
+
+    for (value, level, stored) in [
+        ("52428800", level, "52428800"),
+        ("52428800", level - 1, "16777216"),
+        ("16777216", level - 1, "16777216"),
+    ] {
+        assert_eq!(check_config(name, value), Ok(()));
+        assert_eq!(
+            check_config_level(name, value, level).is_ok(),
+            value == stored
+        );
+        assert_eq!(capped::storable(name, value.to_owned(), level), stored);
+    }
+}
+
+#[test]
+fn only_capped_values_get_a_warning() {
+    let count = |bytes: &str, replicas: usize| {
+        let set = configs(&[("max.message.bytes", bytes), ("min.insync.replicas", "2")]);
+        capped::warnings(&set, replicas).len()
+    };
+
+    assert_eq!(
+        [
+            count("16777216", 2),
+            count("16777217", 2),
+            count("16777217", 1)
+        ],
+        [0, 1, 2]
+    );
+    assert!(capped::warnings(&BTreeMap::new(), 1).is_empty());
 }
 
 #[test]

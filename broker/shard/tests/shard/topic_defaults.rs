@@ -7,6 +7,7 @@ use raftline_shard::controller::snapshots::{parts, restored};
 use raftline_shard::image::MetadataImage;
 use raftline_shard::limits::{FALLBACKS_LEVEL, TOPIC_DEFAULTS_LEVEL};
 use raftline_shard::topic_configs::Settings;
+use raftline_shard::topic_configs::capped::CAPPED_MESSAGE_BYTES_LEVEL;
 use raftline_shard::topic_configs::defaults::{SYNONYMS, fallback_name, topic_key};
 use raftline_shard::topic_configs::tables::TableKind;
 use raftline_shard::types::ControllerCommand;
@@ -119,7 +120,12 @@ fn invalid_and_premature_defaults_are_rejected() {
     let mut cluster = Cluster::new();
     cluster.rejects(&set_default("retention.ms", Some("1")), "log.retention.ms");
     cluster.rejects(&set_default("log.retention.ms", Some("-2")), "out of range");
-    cluster.rejects(&set_default("min.insync.replicas", Some("2")), "majority");
+
+    let large_messages = set_default("message.max.bytes", Some("50000000"));
+    cluster.0.feature_level = CAPPED_MESSAGE_BYTES_LEVEL - 1;
+    cluster.rejects(&large_messages, "upgrade finalize");
+    cluster.0.feature_level = CAPPED_MESSAGE_BYTES_LEVEL;
+    cluster.execute(&large_messages).unwrap();
 
     cluster.0.feature_level = TOPIC_DEFAULTS_LEVEL - 1;
     cluster.rejects(

@@ -196,6 +196,34 @@ async fn described_configs_can_be_written_back() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_production_topics_configs_work_on_a_single_broker() {
+    let mut lone = SingleBroker::start().await;
+    let configs = [
+        ("max.message.bytes", "52428800"),
+        ("min.insync.replicas", "2"),
+    ];
+    create(&mut lone.broker.client, "t", 1, &configs).await;
+
+    let mut connection = lone.connect().await;
+    for (name, expected) in configs {
+        assert_eq!(value(&mut connection, name).await.0, expected);
+    }
+
+    let large = batch(0, &[&"x".repeat(2_000_000)]);
+    let produced = connection.produce(9, "t", 0, large.clone()).await;
+    assert_eq!(produced.error_code, 0);
+
+    // The builder cannot exceed 16 MiB, so the batch is padded, and bytes 8 to 11 get its new length.
+    let mut oversized = large.to_vec();
+    oversized.resize(17 << 20, 0);
+    oversized[8..12].copy_from_slice(&((17_i32 << 20) - 12).to_be_bytes());
+    let produced = connection.produce(9, "t", 0, oversized.into()).await;
+    assert_eq!(produced.error_code, 10, "MESSAGE_TOO_LARGE");
+
+    lone.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unsupported_configs_are_rejected_with_the_reason() {
     let lone = SingleBroker::with_topic("t", 1).await;
     let mut connection = lone.connect().await;
@@ -210,9 +238,8 @@ async fn unsupported_configs_are_rejected_with_the_reason() {
         ),
         (
             "min.insync.replicas",
-            "2",
-            "Invalid value 2 for configuration min.insync.replicas: acks=all waits for a majority, \
-             which is 1 of the topic's 1 replicas. Use 1 or less",
+            "0",
+            "Invalid value 0 for configuration min.insync.replicas: out of range; it must be from 1 to 9",
         ),
         (
             "local.retention.ms",

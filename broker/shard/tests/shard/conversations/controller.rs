@@ -576,12 +576,14 @@ fn inconsistent_configs_are_rejected_and_change_nothing() {
     let command = world.topic("t", Some(1), &[("min.insync.replicas", "3")]);
     assert_eq!(plain(world.command(command)), Err(wanted("3")));
 
-    // A lone replica is its own majority.
+    // As in Kafka, the replication factor caps the value.
     let mut command = world.topic("lone", Some(1), &[("min.insync.replicas", "2")]);
     if let ControllerCommand::CreateTopic { replication, .. } = &mut command {
         *replication = Some(1);
     }
-    assert_eq!(plain(world.command(command)), Err(wanted("2")));
+    world
+        .command(command)
+        .expect("acks=all waits for every replica");
 
     let command = world.topic("t", Some(1), &[("min.insync.replicas", "2")]);
     world.command(command).expect("two of three are a majority");
@@ -605,7 +607,7 @@ fn inconsistent_configs_are_rejected_and_change_nothing() {
 
     image_everywhere(&mut world, |image| {
         let configs = &image.topics.named("t").expect("the topic exists").configs;
-        image.topics.len() == 1 && configs.len() == 1 && configs["raftline.durability"] == "leader"
+        image.topics.len() == 2 && configs.len() == 1 && configs["raftline.durability"] == "leader"
     });
 }
 
