@@ -1,5 +1,6 @@
 //! `raftline topic`: creates, lists, describes, alters, deletes and restores topics, and deletes records.
 
+mod cap_warning;
 mod delete_records;
 mod deletion_warning;
 mod lifecycle;
@@ -524,7 +525,8 @@ async fn alter(common: &GlobalOptions, admin: &Admin, args: AlterArgs) -> anyhow
         let set = units::topic_configs(configs)?;
         let warnings =
             deletion_warning::warnings(admin, &name, (&set, &reset), common.timeout() / 3).await;
-        admin.alter_topic(&name, set, reset).await?;
+        admin.alter_topic(&name, set.clone(), reset).await?;
+        cap_warning::print(admin, &name, &set).await;
         for warning in &warnings {
             output::note(warning);
         }

@@ -46,6 +46,7 @@ impl RedisTables for RedisService {
     ) -> Result<Response<ExecuteReply>, Status> {
         let (context, mut table) = self.open(&request, Operation::Describe)?;
         let mut pipeline = Pipeline::new(&self.0.budgets, table_body::account_of(&request)?);
+        pipeline.set_user(self.0.redis_shares(&context.principal));
         let extensions = self.0.tables.check_redis_extensions();
         pipeline.database = database_of(request.get_ref(), &table, &extensions)
             .map_err(Status::invalid_argument)?;

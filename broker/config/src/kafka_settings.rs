@@ -6,7 +6,6 @@ use raftline_coordinators::consumer_groups::limits::{
     GroupsConfig, MEMBERS_MAX, MigrationPolicy, OFFSET_METADATA_BYTES_MAX,
 };
 use raftline_coordinators::transactions::limits::TransactionsConfig;
-use raftline_proto::limits::BATCH_BYTES_MAX;
 use std::time::Duration;
 
 /// The largest value of a Kafka config of type `int`.
@@ -61,7 +60,7 @@ impl Reader<'_> {
                 bytes,
             )?,
             message_bytes_max: self
-                .size("default-max-message-bytes", 1, BATCH_BYTES_MAX.into())?
+                .size("default-max-message-bytes", 1, INT_MAX)?
                 .map(u64::cast_signed),
         })
     }

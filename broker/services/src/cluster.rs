@@ -95,6 +95,8 @@ impl Cluster {
         forwarder: &Arc<Forwarder>,
         new_topics: NewTopicDefaults,
     ) -> Self {
+        topic_options::log_capped_options(&new_topics);
+
         let brokers = node.peers.states().len() + 1;
         Self {
             identity: Arc::clone(&node.identity),
@@ -139,12 +141,17 @@ impl Cluster {
         deadline: Option<Monotonic>,
     ) -> BoxFuture<'_, Result<ControllerReply, Refused>> {
         Box::pin(async move {
-            audit::recorded(
+            let outcome = audit::recorded(
                 || changes::of_command(&command),
                 self.execute_with_retries(command.clone(), deadline),
                 changes::command_outcome,
             )
-            .await
+            .await;
+
+            if outcome.is_ok() {
+                self.log_capped_configs(&command);
+            }
+            outcome
         })
     }
 

@@ -1,7 +1,7 @@
 //! `raftline topic create` and `raftline topic delete`, for one topic or many.
 
 use super::names::{self, TopicPatterns};
-use super::{CreateArgs, DeleteTopicsArgs};
+use super::{CreateArgs, DeleteTopicsArgs, cap_warning};
 use crate::cluster::ensure_formed;
 use crate::failure::{Code, require};
 use crate::global_options::GlobalOptions;
@@ -21,7 +21,12 @@ pub(super) async fn create(common: &GlobalOptions, args: CreateArgs) -> anyhow::
             .replication(args.replication.unwrap_or(0))
             .configs(configs.clone());
 
-        match admin.create_topic(&topic).await {
+        let created = admin.create_topic(&topic).await;
+        if created.is_ok() {
+            cap_warning::print(admin, name, &configs).await;
+        }
+
+        match created {
             Ok(partitions) => Ok((
                 format!("Created topic {name} (partitions: {partitions})\n"),
                 json!({ "topic": name, "partitions": partitions, "created": true }),

@@ -1,13 +1,16 @@
 //! Applies this broker's `--default-*` options to the topics that it creates, and to the configs that it resets.
+//! Warns of the options and configs whose values are capped.
 
-use super::Cluster;
+use super::{Cluster, NewTopicDefaults};
 use raftline_shard::controller::internal_topics::is_internal;
 use raftline_shard::image::TopicImage;
 use raftline_shard::limits::FALLBACKS_LEVEL;
-use raftline_shard::topic_configs::defaults::{fallback_name, fallback_of, find_default};
+use raftline_shard::topic_configs::defaults::{
+    fallback_name, fallback_of, find_default, topic_key,
+};
 use raftline_shard::topic_configs::machines::{SEGMENT_BYTES_DEFAULT, machine_of};
 use raftline_shard::topic_configs::tables::is_table;
-use raftline_shard::topic_configs::{ConfigKey, check_config_name};
+use raftline_shard::topic_configs::{ConfigKey, capped, check_config_name};
 use raftline_shard::types::{ControllerCommand, ControllerError};
 use std::collections::BTreeMap;
 
@@ -71,11 +74,45 @@ impl Cluster {
         Ok(command)
     }
 
+    /// Logs the capped values that a command has set. Kafka's responses have no field for a warning.
+    pub(super) fn log_capped_configs(&self, command: &ControllerCommand) {
+        let mut set = Configs::new();
+        let topic = if let ControllerCommand::CreateTopic { name, configs, .. } = command {
+            set.clone_from(configs);
+            self.topic(name)
+        } else if let ControllerCommand::AlterTopic { name, configs } = command {
+            for (config, value) in configs {
+                set.extend(value.clone().map(|value| (config.clone(), value)));
+            }
+            self.topic(name)
+        } else if let ControllerCommand::AlterTopicDefaults { configs } = command {
+            for (synonym, value) in configs {
+                let name = topic_key(synonym).map(|key| key.name.to_owned());
+                set.extend(name.zip(value.clone()));
+            }
+            None
+        } else {
+            return;
+        };
+
+        let replicas = topic
+            .as_ref()
+            .map_or(usize::MAX, |topic| topic.replication());
+        for warning in capped::warnings(&set, replicas) {
+            let topic = topic.as_ref().map(|topic| topic.name.as_str());
+            tracing::warn!(topic, "{warning}");
+        }
+    }
+
     /// Returns the options that apply to a topic, by the names of their configs.
     fn options_for(&self, topic: &str, configs: &Configs) -> Configs {
         let mut options = Configs::new();
         if is_ordinary(topic, configs) {
-            options.extend(self.new_topics.configs.entries());
+            let level = self.view.image().feature_level;
+            for (name, value) in self.new_topics.configs.entries() {
+                let value = capped::storable(&name, value, level);
+                options.insert(name, value);
+            }
         }
 
         if let Some(bytes) = self.new_topics.segment_bytes
@@ -100,6 +137,13 @@ impl Cluster {
         } else {
             Some(name.to_owned())
         }
+    }
+}
+
+/// Logs the options whose values are capped.
+pub(super) fn log_capped_options(options: &NewTopicDefaults) {
+    for warning in capped::warnings(&options.configs.entries().collect(), usize::MAX) {
+        tracing::warn!("this broker's default for {warning}");
     }
 }
 

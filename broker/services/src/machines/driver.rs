@@ -139,6 +139,11 @@ impl<M: Machine> MachineDriver<M> {
                 .next_deadline()
                 .is_some_and(|at| at <= now.monotonic)
             {
+                // An append that committed during a long request must not time out.
+                while let Ok((ticket, reply)) = self.replies.try_recv() {
+                    self.handle_reply(Ticket(ticket), reply);
+                }
+
                 self.runtime
                     .tick(now, self.links.view.is_clock_doubted(), &mut self.actions);
             }
@@ -319,6 +324,8 @@ impl<M: Machine> MachineDriver<M> {
         }
 
         let now = self.links.clock.now();
+        self.runtime.note_sent(now.monotonic, ticket);
+
         let sink = ReplySink::Stream {
             replies: self.reply_sender.clone(),
             tag: ticket.0,

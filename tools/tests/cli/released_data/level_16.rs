@@ -203,3 +203,36 @@ fn an_option_becomes_a_fallback_only_after_the_upgrade_is_finalized() {
         }
     }
 }
+
+#[test]
+fn a_message_limit_above_16_mib_is_stored_only_after_the_upgrade_is_finalized() {
+    // Unlike the later fixture, this one has no cluster-wide default that would hide the option.
+    let broker = start_on("35f1a8a0", &["--default-max-message-bytes=50000000"]);
+    let limit = |topic: &str| config(&broker, topic, "max.message.bytes")["value"].clone();
+    let create = |topic: &'static str| {
+        let configs = [
+            "-c",
+            "max.message.bytes=25000000",
+            "-c",
+            "min.insync.replicas=2",
+        ];
+        [&["topic", "create", topic][..], &configs[..]].concat()
+    };
+
+    broker.ok(&["topic", "create", "before"], b"");
+    assert_eq!(limit("before"), "16777216");
+    assert!(
+        broker
+            .refused(&create("early"), b"")
+            .contains("upgrade finalize")
+    );
+
+    broker.ok(&["cluster", "upgrade", "finalize"], b"");
+    broker.ok(&["topic", "create", "after"], b"");
+    assert_eq!(limit("after"), "50000000");
+
+    let created = broker.run(&create("own"), b"");
+    let warnings = String::from_utf8_lossy(&created.stderr);
+    assert_eq!(warnings.matches("warning: own: ").count(), 2, "{warnings}");
+    assert_eq!(limit("own"), "25000000");
+}
