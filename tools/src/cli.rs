@@ -53,7 +53,7 @@ pub enum Command {
         echo 'ann:tea' | raftline produce orders -K :\n  \
         raftline produce orders --csv orders.csv --key-column id\n  \
         raftline produce events --template 'event {{count}}' --count 100")]
-    Produce(produce::ProduceArgs),
+    Produce(Box<produce::ProduceArgs>),
     /// Read records from topics and print them.
     #[command(after_help = "Examples:\n  \
         raftline consume events --until-end\n  \

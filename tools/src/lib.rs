@@ -159,7 +159,7 @@ async fn dispatch(
         Command::Topic(command) => {
             run_bounded(&common, Box::pin(topic::run(&common, command))).await
         }
-        Command::Produce(args) => produce::run(&common, args)
+        Command::Produce(args) => produce::run(&common, *args)
             .await
             .map(|()| ExitCode::SUCCESS),
         Command::Consume(args) => consume::run(&common, args)
