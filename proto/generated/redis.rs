@@ -139,6 +139,12 @@ pub struct Commands {
     /// Set if the only step is a blocking command whose client will wait.
     #[prost(message, optional, tag = "9")]
     pub waiter: ::core::option::Option<Waiter>,
+    /// A hash of the client's principal, whose shares apply. 0 if ACLs are not enforced, and from brokers before 0.4.0.
+    #[prost(fixed64, tag = "10")]
+    pub user: u64,
+    /// Whether an earlier attempt has shown that the first step is costly.
+    #[prost(bool, tag = "11")]
+    pub is_costly: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Script {
@@ -175,6 +181,9 @@ pub struct Replies {
     /// Whether a script tried to write without permission.
     #[prost(bool, tag = "6")]
     pub has_denied_write: bool,
+    /// If not 0, no step was executed, because the first is costly and its user must wait this long.
+    #[prost(uint32, tag = "7")]
+    pub delay_millis: u32,
 }
 /// Asks for the next events of a feed, through which a region's leader notifies one broker.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
