@@ -56,7 +56,7 @@ async fn handle_fetch(
                 session_id: 0,
                 partitions: Vec::new(),
             };
-            return Ok(encode(listener, call, told));
+            return Ok(encode(listener, call, told, 0));
         }
     };
 
@@ -87,6 +87,7 @@ async fn handle_fetch(
 
     advance(trace::API_STAGE, trace::READ);
     let found = consumer.fetch(listener, enough).await?;
+    let copied_bytes = consumer.copied_bytes();
     advance(trace::READ, trace::ENCODE);
 
     let told = listener
@@ -101,7 +102,7 @@ async fn handle_fetch(
         consumer.close().await;
     }
 
-    Ok(encode(listener, call, told))
+    Ok(encode(listener, call, told, copied_bytes))
 }
 
 /// Returns the state that the connection's previous fetch left, if it is valid for this request, or else a new state.
@@ -126,8 +127,14 @@ const fn may_wait(request: &FetchRequest) -> bool {
     request.wait_ms_max > 0 && request.bytes_min > 0
 }
 
-/// Charges the response to the fetch quota and encodes it, with the partitions grouped by topic.
-fn encode(listener: &ListenerState, call: &Call, told: SessionAnswer) -> ResponseFrames {
+/// Charges the response to the fetch quota and encodes it, with the partitions grouped by topic. Only the response
+/// holds `copied_bytes` of its records, so they count against the memory for responses.
+fn encode(
+    listener: &ListenerState,
+    call: &Call,
+    told: SessionAnswer,
+    copied_bytes: usize,
+) -> ResponseFrames {
     let SessionAnswer {
         error,
         session_id,
@@ -144,8 +151,9 @@ fn encode(listener: &ListenerState, call: &Call, told: SessionAnswer) -> Respons
 
     let mut call = call.clone();
     let records = partitions.iter().flat_map(|found| &found.answer.records);
-    let record_bytes = records.map(|batch| batch.len()).sum();
-    call.meter.exempt_records(record_bytes);
+    let record_bytes: usize = records.map(|batch| batch.len()).sum();
+    call.meter
+        .exempt_records(record_bytes.saturating_sub(copied_bytes));
     call.throttle(
         listener
             .broker

@@ -209,6 +209,11 @@ impl Consumer {
         }
     }
 
+    /// Returns the size of the last results' records that only their response will hold.
+    pub(super) const fn copied_bytes(&self) -> usize {
+        self.fetches.copied_bytes()
+    }
+
     /// Waits for records. Returns the results of all partitions after [`Self::replace`], and only those that may have
     /// changed after [`Self::update`].
     pub(super) async fn fetch(

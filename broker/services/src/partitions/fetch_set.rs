@@ -35,6 +35,7 @@ pub struct FetchSet {
     /// The deadline of new waits. They share it, so that one wake-up renews many.
     expiry: Monotonic,
     budget: Arc<FetchBudget>,
+    copied_bytes: usize,
     replies: mpsc::UnboundedSender<(u64, OutReply)>,
     /// Holds at most one reply per slot.
     inbox: mpsc::UnboundedReceiver<(u64, OutReply)>,
@@ -82,6 +83,7 @@ impl FetchSet {
             cancelled: Vec::new(),
             expiry: Monotonic::ZERO,
             budget: Arc::default(),
+            copied_bytes: 0,
             replies,
             inbox,
         }
@@ -136,6 +138,7 @@ impl FetchSet {
             remote: Vec::new(),
         };
         self.budget.open(limits.bytes_max);
+        self.copied_bytes = 0;
         self.sort_changed();
         for nth in 0..self.changed.len() {
             self.submit(self.changed[nth], &mut progress);

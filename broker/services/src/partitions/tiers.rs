@@ -31,7 +31,8 @@ impl Partitions {
                     fetch.isolation,
                 )
                 .await;
-            let found = pause_on_failure(found).await?;
+            // The responses of these callers are charged whole.
+            let (found, _) = pause_on_failure(found).await?;
             if !found.batches.is_empty() {
                 return Ok(found);
             }

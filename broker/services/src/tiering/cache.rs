@@ -127,7 +127,8 @@ impl ChunkCache {
 
     /// Keeps consumers that do not read from holding the whole cache. If a response is small, or responses already hold
     /// their part, its batches are replaced by a copy of the first [`SMALL_CHUNK_BYTES`], or of one larger batch.
-    pub(super) fn limit_sharing(&self, batches: &mut Vec<Bytes>) {
+    /// Returns the size of that copy, which the caller must charge to its client.
+    pub(super) fn limit_sharing(&self, batches: &mut Vec<Bytes>) -> usize {
         let mut bytes = 0;
         let small_count = batches
             .iter()
@@ -139,14 +140,17 @@ impl ChunkCache {
 
         let shared_max = self.memory.bytes_max() * SHARED_PERCENT_MAX / 100;
         if small_count < batches.len() && self.state.lock().shared_bytes() <= shared_max {
-            return;
+            return 0;
         }
 
         batches.truncate(small_count.max(1));
         let mut copy = Bytes::from(batches.concat());
+        let copied_bytes = copy.len();
         for batch in batches {
             *batch = copy.split_to(batch.len());
         }
+
+        copied_bytes
     }
 
     /// Joins or starts a download. Returns `None` if the runtime is stopping.

@@ -71,7 +71,8 @@ impl Downloads {
         }
     }
 
-    /// Runs [`RemoteLog::fetch`], and reads ahead. Cached records are ready at the first poll.
+    /// Runs [`RemoteLog::fetch`], and reads ahead. Cached records are ready at the first poll. Also returns the
+    /// size of the batches that are copies, and so count against no budget of the bucket.
     pub(crate) async fn fetch(
         &self,
         group: GroupId,
@@ -79,7 +80,7 @@ impl Downloads {
         from: Offset,
         bytes_max: u64,
         isolation: Isolation,
-    ) -> Result<FetchedBatches, FetchError> {
+    ) -> Result<(FetchedBatches, usize), FetchError> {
         let log = RemoteLog {
             source: &self.for_fetches,
             folder: self.folder(group)?,
@@ -96,10 +97,11 @@ impl Downloads {
         });
 
         let mut fetched = self.finish(group, read).await?;
-        if let Some(store) = &self.for_fetches.store {
-            store.blocks.limit_sharing(&mut fetched.batches);
-        }
-        Ok(fetched)
+        let copied_bytes = match &self.for_fetches.store {
+            Some(store) => store.blocks.limit_sharing(&mut fetched.batches),
+            None => 0,
+        };
+        Ok((fetched, copied_bytes))
     }
 
     /// Returns a partition's objects for a search, which the caller passes to [`Downloads::finish`].

@@ -2,7 +2,7 @@
 //! an unfinished download continues in the cache, where the next request finds it.
 
 use super::{FetchSet, Progress, Slot};
-use crate::limits::REMOTE_FETCH_WAIT_MIN;
+use crate::limits::{REMOTE_COPY_BYTES_MAX, REMOTE_FETCH_WAIT_MIN};
 use crate::partitions::fetches::{FetchLimits, ReadRoute};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
@@ -17,13 +17,24 @@ use tokio::time::{Instant, sleep_until};
 struct RemoteRead {
     number: usize,
     local_start: Offset,
-    found: Result<FetchedBatches, FetchError>,
+    /// The batches, and the size of those that are copies.
+    found: Result<(FetchedBatches, usize), FetchError>,
 }
 
 impl FetchSet {
     /// Returns whether the slot's consumer should move to a follower. It stays while its records are in the bucket.
     pub fn is_redirected(&self, number: usize) -> bool {
         self.slots[number].is_redirected()
+    }
+
+    /// Returns the size of the last response's records that were copied out of the cache of the bucket. Unlike all other
+    /// records, only the response holds their memory, so the caller must charge it to the client.
+    pub const fn copied_bytes(&self) -> usize {
+        self.copied_bytes
+    }
+
+    const fn may_copy(&self) -> bool {
+        self.copied_bytes < REMOTE_COPY_BYTES_MAX
     }
 
     /// Notes that a slot's next records are only in the bucket, and ends the request's wait for local records.
@@ -63,7 +74,8 @@ impl FetchSet {
         let mut reads = FuturesUnordered::new();
         for (number, tiers) in remote {
             // Local bytes do not count, because `finish` may cut them in favour of an earlier remote partition.
-            if progress.bytes - local_bytes >= progress.limits.bytes_max.max(1) {
+            if progress.bytes - local_bytes >= progress.limits.bytes_max.max(1) || !self.may_copy()
+            {
                 break;
             }
 
@@ -108,7 +120,7 @@ impl FetchSet {
             };
             tokio::select! {
                 reply = self.next_reply() => self.handle_reply(reply, progress),
-                Some(read) = reads.next() => {
+                Some(read) = reads.next(), if self.may_copy() => {
                     if read.found.is_err() {
                         empty_deadline = earliest;
                     }
@@ -139,8 +151,13 @@ impl FetchSet {
     }
 
     fn add_remote(&mut self, read: RemoteRead, progress: &mut Progress) {
+        let found = read.found.map(|(found, copied_bytes)| {
+            self.copied_bytes += copied_bytes;
+            found
+        });
+
         let slot = &mut self.slots[read.number];
-        match read.found {
+        match found {
             // There are only gaps up to the local start offset.
             Ok(found) if found.batches.is_empty() => {
                 if let Some(fetch) = &mut slot.fetch {
