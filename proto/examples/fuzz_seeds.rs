@@ -156,6 +156,7 @@ fn bodies() -> Vec<EntryBody> {
             next: ProducerId(1000),
         },
         MetadataRecord::FeatureLevel { level: 2 },
+        MetadataRecord::Backups(<_>::default()),
         MetadataRecord::TopicDefaults {
             configs: [("log.retention.ms".into(), "1".into())].into(),
         },

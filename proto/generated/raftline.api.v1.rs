@@ -839,7 +839,7 @@ pub struct BalancerWarning {
 /// A warning about one broker's use of the bucket.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BucketWarning {
-    /// "failing", "lagging", "backup_old", "inherited" or "missing".
+    /// "failing", "lagging", "backup_old", "backup_damaged", "inherited", "missing" or "unverified".
     #[prost(string, tag = "1")]
     pub kind: ::prost::alloc::string::String,
     /// The cause and the next step. It can quote the object store, so escape it before printing.

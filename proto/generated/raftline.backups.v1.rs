@@ -27,8 +27,12 @@ pub struct BackupListing {
     pub id: ::prost::alloc::string::String,
     #[prost(int64, tag = "2")]
     pub time_ms: i64,
+    /// False if the backup is damaged.
     #[prost(bool, tag = "3")]
     pub consistent: bool,
+    /// Whether the backup needs an object that is known to be missing or corrupt.
+    #[prost(bool, tag = "4")]
+    pub damaged: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DescribeBackupRequest {
@@ -51,7 +55,7 @@ pub struct BackupDescription {
     pub time_ms: i64,
     #[prost(bool, tag = "3")]
     pub consistent: bool,
-    /// The reasons why the backup is not consistent.
+    /// The reasons why the backup is not consistent, including its damage.
     #[prost(string, repeated, tag = "4")]
     pub inconsistencies: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(string, tag = "5")]
@@ -141,7 +145,7 @@ pub struct BucketPartition {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct VerifyBucketRequest {
-    /// Empty for all topics and the last backup.
+    /// Empty for all topics and all backups.
     #[prost(string, tag = "1")]
     pub topic: ::prost::alloc::string::String,
     /// Whether to upload replacements for damaged objects, under new keys. Earlier backups still name the damaged ones.
@@ -154,7 +158,7 @@ pub struct VerifyBucketRequest {
 /// The place at which a verification continues. Topics are verified in the order of their names.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct VerifyCursor {
-    /// Empty while the last backup is verified, which happens first.
+    /// Empty while the backups are verified, which happens first. The other fields then identify that work.
     #[prost(string, tag = "1")]
     pub topic: ::prost::alloc::string::String,
     #[prost(uint32, tag = "2")]
@@ -186,6 +190,9 @@ pub struct VerifyBucketResponse {
     pub partitions_done: u64,
     #[prost(uint64, tag = "8")]
     pub partitions_total: u64,
+    /// The damaged backups other than the last one, oldest first. No repair can mend them.
+    #[prost(string, repeated, tag = "9")]
+    pub damaged_backups: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DamagedObject {
@@ -279,6 +286,12 @@ pub struct CleanBucketResponse {
     /// The first few doubts.
     #[prost(string, repeated, tag = "7")]
     pub doubts: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The missing objects that were uploaded again from a replica.
+    #[prost(uint64, tag = "8")]
+    pub replaced_objects: u64,
+    /// The first few ranges of records that neither the bucket nor a replica has.
+    #[prost(string, repeated, tag = "9")]
+    pub losses: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RestoreTopicRequest {
@@ -345,6 +358,66 @@ pub struct DescribeTopicRestoreResponse {
     /// The first few current failures. The brokers keep trying until the topic is deleted.
     #[prost(string, repeated, tag = "5")]
     pub errors: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The first few ranges of offsets that were skipped, because their objects are damaged. Set only with `done`.
+    #[prost(string, repeated, tag = "6")]
+    pub losses: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DescribeBackupSettingsRequest {}
+/// Changes the settings whose fields are set.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ConfigureBackupsRequest {
+    #[prost(bool, optional, tag = "1")]
+    pub all_topics: ::core::option::Option<bool>,
+    /// Zero disables periodic backups.
+    #[prost(uint64, optional, tag = "2")]
+    pub interval_ms: ::core::option::Option<u64>,
+    #[prost(uint64, optional, tag = "3")]
+    pub retention_ms: ::core::option::Option<u64>,
+    /// Whether to delete all stored settings first, so that the brokers' options apply again.
+    #[prost(bool, tag = "4")]
+    pub reset: bool,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BackupSettings {
+    #[prost(bool, tag = "1")]
+    pub all_topics: bool,
+    #[prost(uint64, tag = "2")]
+    pub interval_ms: u64,
+    #[prost(uint64, tag = "3")]
+    pub retention_ms: u64,
+    /// Whether each value is stored. Otherwise it comes from the brokers' options.
+    #[prost(bool, tag = "4")]
+    pub all_topics_stored: bool,
+    #[prost(bool, tag = "5")]
+    pub interval_stored: bool,
+    #[prost(bool, tag = "6")]
+    pub retention_stored: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AdoptBucketRequest {
+    /// Empty in the first call.
+    #[prost(string, tag = "1")]
+    pub ticket: ::prost::alloc::string::String,
+    /// Whether to adopt a bucket that lacks records which no replica has, or that has another cluster's newer uploads.
+    #[prost(bool, tag = "2")]
+    pub accept_loss: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AdoptBucketResponse {
+    #[prost(string, tag = "1")]
+    pub ticket: ::prost::alloc::string::String,
+    #[prost(bool, tag = "2")]
+    pub done: bool,
+    /// The bucket's URL on the controller.
+    #[prost(string, tag = "3")]
+    pub url: ::prost::alloc::string::String,
+    /// The objects that the bucket lacks, and that the leaders upload again.
+    #[prost(uint64, tag = "4")]
+    pub missing_objects: u64,
+    /// The first few ranges of records that neither the bucket nor a replica has.
+    #[prost(string, repeated, tag = "5")]
+    pub losses: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// Generated client implementations.
 pub mod backups_client {
@@ -631,6 +704,80 @@ pub mod backups_client {
                 );
             crate::unary::call(&mut self.inner, req, path).await
         }
+        /// Returns the settings of backups that are in force.
+        pub async fn describe_backup_settings(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DescribeBackupSettingsRequest>,
+        ) -> std::result::Result<tonic::Response<super::BackupSettings>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let path = http::uri::PathAndQuery::from_static(
+                "/raftline.backups.v1.Backups/DescribeBackupSettings",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new(
+                        "raftline.backups.v1.Backups",
+                        "DescribeBackupSettings",
+                    ),
+                );
+            crate::unary::call(&mut self.inner, req, path).await
+        }
+        /// Stores settings in the metadata, where they override the brokers' options. Since feature level 17.
+        pub async fn configure_backups(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ConfigureBackupsRequest>,
+        ) -> std::result::Result<tonic::Response<super::BackupSettings>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let path = http::uri::PathAndQuery::from_static(
+                "/raftline.backups.v1.Backups/ConfigureBackups",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("raftline.backups.v1.Backups", "ConfigureBackups"),
+                );
+            crate::unary::call(&mut self.inner, req, path).await
+        }
+        /// Makes the bucket with which all brokers were started the cluster's own. Poll as for CreateBackup, until `done` is
+        /// set.
+        pub async fn adopt_bucket(
+            &mut self,
+            request: impl tonic::IntoRequest<super::AdoptBucketRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::AdoptBucketResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let path = http::uri::PathAndQuery::from_static(
+                "/raftline.backups.v1.Backups/AdoptBucket",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("raftline.backups.v1.Backups", "AdoptBucket"));
+            crate::unary::call(&mut self.inner, req, path).await
+        }
     }
 }
 /// Generated server implementations.
@@ -709,6 +856,25 @@ pub mod backups_server {
             request: tonic::Request<super::DescribeTopicRestoreRequest>,
         ) -> impl Future<Output = std::result::Result<
             tonic::Response<super::DescribeTopicRestoreResponse>,
+            tonic::Status,
+        >> + std::marker::Send;
+        /// Returns the settings of backups that are in force.
+        fn describe_backup_settings(
+            &self,
+            request: tonic::Request<super::DescribeBackupSettingsRequest>,
+        ) -> impl Future<Output = std::result::Result<tonic::Response<super::BackupSettings>, tonic::Status>> + std::marker::Send;
+        /// Stores settings in the metadata, where they override the brokers' options. Since feature level 17.
+        fn configure_backups(
+            &self,
+            request: tonic::Request<super::ConfigureBackupsRequest>,
+        ) -> impl Future<Output = std::result::Result<tonic::Response<super::BackupSettings>, tonic::Status>> + std::marker::Send;
+        /// Makes the bucket with which all brokers were started the cluster's own. Poll as for CreateBackup, until `done` is
+        /// set.
+        fn adopt_bucket(
+            &self,
+            request: tonic::Request<super::AdoptBucketRequest>,
+        ) -> impl Future<Output = std::result::Result<
+            tonic::Response<super::AdoptBucketResponse>,
             tonic::Status,
         >> + std::marker::Send;
     }
@@ -1136,6 +1302,142 @@ pub mod backups_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = DescribeTopicRestoreSvc(inner);
+                        let (codec, method) = crate::unary::boxed(method);
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/raftline.backups.v1.Backups/DescribeBackupSettings" => {
+                    #[allow(non_camel_case_types)]
+                    struct DescribeBackupSettingsSvc<T: Backups>(pub Arc<T>);
+                    impl<
+                        T: Backups,
+                    > tonic::server::UnaryService<super::DescribeBackupSettingsRequest>
+                    for DescribeBackupSettingsSvc<T> {
+                        type Response = super::BackupSettings;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::DescribeBackupSettingsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Backups>::describe_backup_settings(&inner, request)
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = DescribeBackupSettingsSvc(inner);
+                        let (codec, method) = crate::unary::boxed(method);
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/raftline.backups.v1.Backups/ConfigureBackups" => {
+                    #[allow(non_camel_case_types)]
+                    struct ConfigureBackupsSvc<T: Backups>(pub Arc<T>);
+                    impl<
+                        T: Backups,
+                    > tonic::server::UnaryService<super::ConfigureBackupsRequest>
+                    for ConfigureBackupsSvc<T> {
+                        type Response = super::BackupSettings;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ConfigureBackupsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Backups>::configure_backups(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ConfigureBackupsSvc(inner);
+                        let (codec, method) = crate::unary::boxed(method);
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/raftline.backups.v1.Backups/AdoptBucket" => {
+                    #[allow(non_camel_case_types)]
+                    struct AdoptBucketSvc<T: Backups>(pub Arc<T>);
+                    impl<
+                        T: Backups,
+                    > tonic::server::UnaryService<super::AdoptBucketRequest>
+                    for AdoptBucketSvc<T> {
+                        type Response = super::AdoptBucketResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::AdoptBucketRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Backups>::adopt_bucket(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = AdoptBucketSvc(inner);
                         let (codec, method) = crate::unary::boxed(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -13,6 +13,7 @@ extern crate alloc;
 
 #[cfg(feature = "grpc")]
 mod access_messages;
+pub mod backups;
 pub mod balancer;
 pub mod batch;
 pub mod command;

@@ -1,6 +1,7 @@
 //! The records of the metadata log. Each [`MetadataRecord`] is one committed change to the cluster.
 
 use crate::access::AccessRecord;
+use crate::backups::BackupState;
 use crate::balancer::{BalancerState, MoveMark};
 use crate::ids::{
     ClusterId, GroupId, Incarnation, NodeId, Offset, PartitionIndex, ProducerId, SchemaId, Term,
@@ -86,6 +87,8 @@ pub enum MetadataRecord {
     TableBound(TableBinding),
     /// Changes a cluster link, or one of its topics, ACLs or quotas. Since feature level 16.
     Link(LinkChange),
+    /// Replaces the identity of the bucket and the settings of backups. Since feature level 17.
+    Backups(Arc<BackupState>),
     /// Replaces the balancer's state. Since feature level 16.
     Balancer(BalancerState),
     /// Stores the balancer's last change to some partitions of a topic. Since feature level 16.

@@ -42,6 +42,7 @@
 //!  31 TopicDefaults    configs; since level 16
 //!  32 Balancer         the balancer's state, see `payload/balancer.rs`; since level 16
 //!  33 MovesMarked      u128 id, marks, see `payload/balancer.rs`; since level 16
+//!  34 Backups          the bucket and the backup settings, see `payload/backups.rs`; since level 17
 //! partitions  u32 count, each: u64 group, u8 replicas, u32 each               preferred leader first
 //! listeners   u32 count, each: text name, text kafka address                  names ascending
 //! configs     u32 count, each: text name, text value                          names ascending
@@ -53,6 +54,7 @@
 //! feature level that allows it (docs/decisions/0013). Changing an existing layout needs a new tag.
 
 mod access;
+mod backups;
 mod balancer;
 mod error;
 mod links;
@@ -392,6 +394,10 @@ fn put_record(writer: &mut Writer, record: &MetadataRecord) -> Result<(), Payloa
             put_text(writer, "subject name", subject, limits::TEXT_BYTES_MAX)?;
             put_configs(writer, configs)?;
         }
+        MetadataRecord::Backups(state) => {
+            writer.u8(TAG_BACKUPS);
+            backups::put_state(writer, state)?;
+        }
         MetadataRecord::Balancer(state) => {
             writer.u8(TAG_BALANCER);
             balancer::put_state(writer, state)?;
@@ -549,6 +555,7 @@ fn get_record(reader: &mut Reader<'_>) -> Result<MetadataRecord, PayloadError> {
             subject: reader.text(limits::TEXT_BYTES_MAX)?,
             configs: get_configs(reader)?,
         },
+        TAG_BACKUPS => MetadataRecord::Backups(Arc::new(backups::get_state(reader)?)),
         TAG_BALANCER => MetadataRecord::Balancer(balancer::get_state(reader)?),
         TAG_MOVES_MARKED => MetadataRecord::MovesMarked {
             id: TopicId(reader.u128()?),

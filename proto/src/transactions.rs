@@ -54,6 +54,15 @@ pub struct Marker {
     pub coordinator_epoch: u32,
 }
 
+impl Marker {
+    /// The marker with which a restore aborts a transaction. No coordinator has sent it.
+    pub const ABORT: Self = Self {
+        outcome: Outcome::Abort,
+        serial: Serial::NONE,
+        coordinator_epoch: 0,
+    };
+}
+
 /// The part that a batch plays in its producer's transactions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum BatchRole {

@@ -1,6 +1,7 @@
-//! `raftline backup`: takes, lists and describes backups (docs/backups.md).
+//! `raftline backup`: takes, lists, describes and configures backups (docs/backups.md).
 
 mod description;
+mod settings;
 
 use crate::global_options::GlobalOptions;
 use crate::output::table;
@@ -30,6 +31,8 @@ pub enum BackupCommand {
         #[arg(long)]
         partitions: bool,
     },
+    /// Show or change which topics are backed up, how often, and for how long.
+    Configure(settings::ConfigureArgs),
 }
 
 /// Runs a backup subcommand. `--timeout` applies to each request.
@@ -41,6 +44,7 @@ pub async fn run(common: &GlobalOptions, command: BackupCommand) -> anyhow::Resu
 
     match command {
         BackupCommand::Create => create(common, calls).await,
+        BackupCommand::Configure(args) => settings::run(common, calls, &args).await,
         BackupCommand::List => list(common, calls).await,
         BackupCommand::Describe { id, partitions } => {
             let request = pb::DescribeBackupRequest {
@@ -59,17 +63,25 @@ pub async fn run(common: &GlobalOptions, command: BackupCommand) -> anyhow::Resu
 }
 
 async fn create(common: &GlobalOptions, calls: &BackupCalls) -> anyhow::Result<ExitCode> {
+    let backup = take(calls).await?;
+    common.print(&summary(&backup), &description::document(&backup))?;
+
+    Ok(verdict(backup.consistent))
+}
+
+/// Takes a backup, and shows its progress.
+pub(crate) async fn take(calls: &BackupCalls) -> anyhow::Result<pb::BackupDescription> {
     let progress = Progress::start("Taking a backup");
     let began = clock::monotonic();
     let mut request = pb::CreateBackupRequest::default();
 
-    let backup = loop {
+    loop {
         let response = calls
             .create_backup(&request)
             .await
             .context("cannot take a backup")?;
         if let Some(backup) = response.backup {
-            break backup;
+            return Ok(backup);
         }
 
         request.ticket = response.ticket;
@@ -77,13 +89,12 @@ async fn create(common: &GlobalOptions, calls: &BackupCalls) -> anyhow::Result<E
         progress.show(&format!(
             "Taking a backup ({seconds} s). `raftline bucket status` shows its uploads"
         ));
-    };
-    drop(progress);
+    }
+}
 
-    let text = description::headline(&backup) + &description::caveats(&backup);
-    common.print(&text, &description::document(&backup))?;
-
-    Ok(verdict(backup.consistent))
+/// Describes a new backup, and what it lacks.
+pub(crate) fn summary(backup: &pb::BackupDescription) -> String {
+    description::headline(backup) + &description::caveats(backup)
 }
 
 async fn list(common: &GlobalOptions, calls: &BackupCalls) -> anyhow::Result<ExitCode> {
@@ -96,10 +107,14 @@ async fn list(common: &GlobalOptions, calls: &BackupCalls) -> anyhow::Result<Exi
     let mut documents = Vec::new();
     for backup in &backups {
         let time = format_time(backup.time_ms);
-        let consistent = if backup.consistent { "yes" } else { "no" };
+        let consistent = match (backup.consistent, backup.damaged) {
+            (true, _) => "yes",
+            (false, true) => "no (damaged)",
+            (false, false) => "no",
+        };
 
         documents.push(
-            json!({ "id": backup.id, "time_ms": backup.time_ms, "consistent": backup.consistent }),
+            json!({ "id": backup.id, "time_ms": backup.time_ms, "consistent": backup.consistent, "damaged": backup.damaged }),
         );
         rows.push(vec![backup.id.clone(), time, consistent.to_owned()]);
     }

@@ -1,6 +1,7 @@
-//! `raftline bucket`: shows uploads, verifies objects and deletes unused ones (docs/tiered-storage.md). The brokers do
-//! the work, so this process needs no credentials for the bucket.
+//! `raftline bucket`: shows uploads, verifies objects, deletes unused ones and adopts a bucket
+//! (docs/tiered-storage.md). The brokers do the work, so this process needs no credentials for the bucket.
 
+mod adoption;
 pub(crate) mod status;
 mod verification;
 
@@ -26,15 +27,21 @@ pub enum BucketCommand {
     },
     /// Check the objects, and compare them with the replicas. Exits with 10 if damage remains.
     Verify {
-        /// Check only this topic [default: all topics and the last backup].
+        /// Check only this topic [default: all topics and all backups].
         #[arg(long, value_name = "NAME")]
         topic: Option<String>,
         /// Upload replacements for damaged objects, under new keys.
         #[arg(long)]
         repair: bool,
     },
-    /// Delete expired backups and unused objects now. Exits with 10 if partitions were skipped.
+    /// Upload missing objects again, and delete expired backups and unused ones. Exits with 10 if something remains.
     Clean,
+    /// Move the cluster to the bucket with which its brokers were started, and take a backup there.
+    Adopt {
+        /// Continue even if the bucket lacks records that no replica has, or has newer uploads of the original cluster.
+        #[arg(long)]
+        accept_loss: bool,
+    },
 }
 
 /// Runs a bucket subcommand. `--timeout` applies to each request.
@@ -56,6 +63,7 @@ pub async fn run(common: &GlobalOptions, command: BucketCommand) -> anyhow::Resu
             };
             verification::run(common, calls, request).await
         }
+        BucketCommand::Adopt { accept_loss } => adoption::run(common, calls, accept_loss).await,
         BucketCommand::Clean => clean(common, calls).await,
     }
 }
@@ -97,14 +105,38 @@ async fn clean(common: &GlobalOptions, calls: &BackupCalls) -> anyhow::Result<Ex
         text += &format!("  {}\n", printable(doubt));
     }
 
+    if report.replaced_objects > 0 {
+        text += &format!(
+            "Uploaded {} again.\n",
+            counted(report.replaced_objects, "missing object")
+        );
+    }
+    text += &losses_text(&report.losses);
+
     let document = json!({
         "expired_backups": report.expired_backups,
         "deleted_objects": report.deleted_objects,
         "deleted_bytes": report.deleted_bytes,
         "skipped_partitions": report.skipped_partitions,
         "reasons": report.doubts,
+        "replaced_objects": report.replaced_objects,
+        "losses": report.losses,
     });
     common.print(&text, &document)?;
 
-    Ok(verdict(report.skipped_partitions == 0))
+    Ok(verdict(
+        report.doubts.is_empty() && report.losses.is_empty(),
+    ))
+}
+
+fn losses_text(losses: &[String]) -> String {
+    let mut text = String::new();
+    if !losses.is_empty() {
+        text += "Neither the bucket nor a replica has these records:\n";
+    }
+    for loss in losses {
+        text += &format!("  {}\n", printable(loss));
+    }
+
+    text
 }

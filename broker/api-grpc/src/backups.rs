@@ -94,6 +94,27 @@ impl Backups for BackupService {
     ) -> Reply<pb::DescribeTopicRestoreResponse> {
         respond(self.0.topic_restores.describe(request.into_inner()).await)
     }
+
+    async fn describe_backup_settings(
+        &self,
+        _: Request<pb::DescribeBackupSettingsRequest>,
+    ) -> Reply<pb::BackupSettings> {
+        respond(self.0.backups.settings())
+    }
+
+    async fn configure_backups(
+        &self,
+        request: Request<pb::ConfigureBackupsRequest>,
+    ) -> Reply<pb::BackupSettings> {
+        respond(self.0.backups.configure(request.into_inner()).await)
+    }
+
+    async fn adopt_bucket(
+        &self,
+        request: Request<pb::AdoptBucketRequest>,
+    ) -> Reply<pb::AdoptBucketResponse> {
+        respond(self.0.backups.adopt(request.into_inner()).await)
+    }
 }
 
 fn respond<T>(result: Result<T, BackupError>) -> Reply<T> {
@@ -114,7 +135,7 @@ const fn code(error: &BackupError) -> Code {
 }
 
 /// The methods, each with its kind of work and its permission.
-pub(crate) const METHODS: [(&str, Work, RequiredPermission); 8] = [
+pub(crate) const METHODS: [(&str, Work, RequiredPermission); 11] = [
     ("CreateBackup", Work::Alter, OnCluster(Alter)),
     ("ListBackups", Work::Describe, OnCluster(Describe)),
     ("DescribeBackup", Work::Describe, OnCluster(Describe)),
@@ -123,6 +144,13 @@ pub(crate) const METHODS: [(&str, Work, RequiredPermission); 8] = [
     ("CleanBucket", Work::Alter, OnCluster(Alter)),
     ("RestoreTopic", Work::Alter, OnCluster(Alter)),
     ("DescribeTopicRestore", Work::Describe, OnCluster(Describe)),
+    (
+        "DescribeBackupSettings",
+        Work::Describe,
+        OnCluster(Describe),
+    ),
+    ("ConfigureBackups", Work::Alter, OnCluster(Alter)),
+    ("AdoptBucket", Work::Alter, OnCluster(Alter)),
 ];
 
 #[cfg(test)]

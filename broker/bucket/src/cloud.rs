@@ -1,6 +1,7 @@
 //! A bucket in S3, Azure Blob Storage or Google Cloud Storage. `object_store` builds and signs the requests, and
 //! [`transport`] sends them.
 
+mod activity;
 mod failure;
 mod keys;
 mod stores;
@@ -22,7 +23,7 @@ use raftline_tiering::bucket::{Bucket, BucketFuture, ListedObject, Listing};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
-use stores::Store;
+use stores::{ChecksumHeader, Store};
 use transport::Transport;
 
 /// A bucket that is reached over HTTP.
@@ -35,14 +36,15 @@ pub(crate) struct CloudBucket {
 struct Client {
     location: CloudLocation,
     transport: Transport,
-    store: Mutex<Arc<dyn Store>>,
+    store: Mutex<(Arc<dyn Store>, ChecksumHeader)>,
 }
 
 impl CloudBucket {
     pub(crate) fn open(location: &CloudLocation) -> Result<Self, String> {
         let transport =
             Transport::new(location.ca_file.as_deref()).map_err(|error| error.to_string())?;
-        let store = Mutex::new(stores::build(location, &transport)?);
+        let checksum = ChecksumHeader::Omitted;
+        let store = Mutex::new((stores::build(location, &transport, checksum)?, checksum));
 
         Ok(Self {
             client: Arc::new(Client {
@@ -67,7 +69,7 @@ impl CloudBucket {
         F: Future<Output = Result<T, Failure>> + Send + 'static,
     {
         let client = Arc::clone(&self.client);
-        let store = Arc::clone(&client.store.lock());
+        let store = Arc::clone(&client.store.lock().0);
         let request = request(
             store,
             Path::from(format!("{}/{key}", client.location.prefix)),
@@ -88,10 +90,44 @@ impl CloudBucket {
 impl Client {
     /// Picks up rotated keys. An unusable file changes nothing, because it may be half written.
     fn reload_keys(&self) {
+        let checksum = self.store.lock().1;
+
         if matches!(self.location.credentials, CredentialSource::File(_))
-            && let Ok(store) = stores::build(&self.location, &self.transport)
+            && let Ok(store) = stores::build(&self.location, &self.transport, checksum)
         {
-            *self.store.lock() = store;
+            *self.store.lock() = (store, checksum);
+        }
+    }
+
+    /// Uploads an object. If S3 refuses the request, tries it with or without a checksum, and keeps the way that works.
+    async fn put(&self, path: &Path, payload: PutPayload) -> Result<(), Failure> {
+        let (store, checksum) = self.store.lock().clone();
+        let refusal = match (*store)
+            .put(path, payload.clone())
+            .await
+            .map_err(Failure::from)
+        {
+            Err(refusal @ Failure::BadRequest(_)) if self.location.provider == Provider::S3 => {
+                refusal
+            }
+            outcome => return outcome.map(drop),
+        };
+
+        let other = match checksum {
+            ChecksumHeader::Omitted => ChecksumHeader::Sent,
+            ChecksumHeader::Sent => ChecksumHeader::Omitted,
+        };
+        let Ok(store) = stores::build(&self.location, &self.transport, other) else {
+            return Err(refusal);
+        };
+
+        match (*store).put(path, payload).await.map_err(Failure::from) {
+            Ok(_) => {
+                *self.store.lock() = (store, other);
+                Ok(())
+            }
+            Err(Failure::BadRequest(_)) => Err(refusal),
+            Err(failure) => Err(failure),
         }
     }
 }
@@ -100,10 +136,10 @@ impl Bucket for CloudBucket {
     fn put<'a>(&'a self, key: &'a str, parts: Vec<Bytes>) -> BucketFuture<'a, ()> {
         let payload = PutPayload::from_iter(parts);
         let timeout = request_timeout(payload.content_length() as u64);
+        let client = Arc::clone(&self.client);
 
-        self.run("write to", key, timeout, |store, path| async move {
-            (*store).put(&path, payload).await?;
-            Ok(())
+        self.run("write to", key, timeout, |_, path| async move {
+            client.put(&path, payload).await
         })
     }
 

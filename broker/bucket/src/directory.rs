@@ -5,7 +5,7 @@ mod files;
 mod tests;
 
 use crate::MissingRoot;
-use crate::limits::{DIRECTORY_REQUESTS_MAX, DIRECTORY_UPLOADS_MAX, request_timeout};
+use crate::limits::{DIRECTORY_REQUESTS_MAX, DIRECTORY_UPLOADS_MAX, directory_timeout};
 use crate::workers::Workers;
 use bytes::Bytes;
 use files::Files;
@@ -44,7 +44,7 @@ impl DirectoryBucket {
         let files = Arc::clone(&self.files);
         let slots = Arc::clone(slots);
 
-        Box::pin(self.workers.run(request_timeout(bytes), async move {
+        Box::pin(self.workers.run(directory_timeout(bytes), async move {
             let slot = slots.acquire_owned().await;
             let thread = tokio::task::spawn_blocking(move || {
                 // The thread keeps the slot after a timeout. Otherwise retries would pile up on a hanging share.

@@ -6,8 +6,10 @@
 mod cloud;
 mod directory;
 mod limits;
+mod pacing;
 mod workers;
 
+use pacing::PacedBucket;
 use raftline_tiering::bucket::Bucket;
 use std::sync::Arc;
 
@@ -32,9 +34,14 @@ pub fn open(location: &BucketLocation) -> Result<Arc<dyn Bucket>, OpenError> {
     };
 
     match location {
-        BucketLocation::Directory { root, missing } => Ok(Arc::new(directory::DirectoryBucket::new(root, *missing))),
+        BucketLocation::Directory { root, missing } => {
+            Ok(Arc::new(PacedBucket::new(directory::DirectoryBucket::new(root, *missing))))
+        }
         #[cfg(feature = "cloud")]
-        BucketLocation::Cloud(location) => Ok(Arc::new(cloud::CloudBucket::open(location).map_err(unusable)?)),
+        BucketLocation::Cloud(location) => {
+            let bucket = cloud::CloudBucket::open(location).map_err(unusable)?;
+            Ok(Arc::new(PacedBucket::new(bucket)))
+        }
         #[cfg(not(feature = "cloud"))]
         BucketLocation::Cloud(_) => Err(unusable(
             "this program supports only directories. Build it with the Cargo feature `cloud-buckets`".to_owned(),

@@ -3,15 +3,31 @@
 
 use std::time::Duration;
 
-/// Returns the timeout of one attempt to transfer this many bytes. It allows for 512 KiB per second.
-pub(crate) const fn attempt_timeout(bytes: u64) -> Duration {
+/// Returns the time in which a transfer of this size ends at 512 KiB per second. An upload may be silent for that long,
+/// because the network's buffers hide its progress.
+pub(crate) const fn usual_time(bytes: u64) -> Duration {
     Duration::from_secs(10 + (bytes >> 19))
 }
 
-/// Returns the timeout of a whole request, with its retry and the wait for credentials or a thread.
-pub(crate) fn request_timeout(bytes: u64) -> Duration {
-    attempt_timeout(bytes) * 2 + attempt_timeout(0)
+/// Returns the timeout of a request to a directory, with the wait for a thread. A file system shows no progress.
+pub(crate) fn directory_timeout(bytes: u64) -> Duration {
+    usual_time(bytes) * 4
 }
+
+/// Returns the timeout of a whole request to a store that is never silent for long. It allows for 8 KiB per second.
+pub(crate) fn request_timeout(bytes: u64) -> Duration {
+    usual_time(0) * 3 + Duration::from_secs(bytes >> 13)
+}
+
+/// The size from which a transfer waits for its turn.
+pub(crate) const PACED_BYTES_MIN: u64 = 128 << 10;
+
+/// The transfers in each direction that run at once, at the start and at most.
+pub(crate) const TRANSFERS_FIRST: usize = 4;
+pub(crate) const TRANSFERS_MAX: usize = 128;
+
+/// The length at which a store's explanation of an error is cut.
+pub(crate) const STORE_MESSAGE_CHARS_MAX: usize = 300;
 
 /// The timeout for resolving a name, connecting and the TLS handshake.
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);

@@ -2,6 +2,7 @@
 
 use super::{ConfigError, Reader, sources};
 use hyper::Uri;
+use raftline_proto::backups::BackupSettings;
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -12,11 +13,8 @@ pub struct BucketOptions {
     pub location: BucketLocation,
     /// The memory that transfers and the read cache may use together.
     pub memory_bytes: u64,
-    /// With `None`, backups are taken only on request.
-    pub backup_interval: Option<Duration>,
-    pub backup_retention: Duration,
-    /// Whether backups include the topics that leave `raftline.backup` at its default.
-    pub backup_all_topics: bool,
+    /// This broker's options for backups, which the cluster merges with those of the other brokers.
+    pub backups: BackupSettings,
     /// The interval at which unused objects are deleted.
     pub cleanup_interval: Duration,
 }
@@ -51,6 +49,9 @@ pub struct CloudLocation {
     pub region: Option<String>,
     /// The CA certificates to trust instead of the system's.
     pub ca_file: Option<PathBuf>,
+    /// The value of S3's header `x-amz-server-side-encryption`. `None` leaves the choice to the bucket.
+    pub encryption: Option<String>,
+    pub kms_key: Option<String>,
 }
 
 /// The API of an object store.
@@ -150,9 +151,11 @@ impl Reader<'_> {
         Ok(Some(BucketOptions {
             location,
             memory_bytes,
-            backup_interval: Some(backup_interval).filter(|interval| !interval.is_zero()),
-            backup_retention,
-            backup_all_topics,
+            backups: BackupSettings {
+                all_topics: backup_all_topics,
+                interval: backup_interval,
+                retention: backup_retention,
+            },
             cleanup_interval,
         }))
     }
@@ -209,8 +212,12 @@ impl Reader<'_> {
             },
         )?;
 
+        let (encryption, kms_key) = self.encryption(provider)?;
+
         Ok(BucketLocation::Cloud(CloudLocation {
             provider,
+            encryption,
+            kms_key,
             name: name.to_owned(),
             prefix: prefix.to_owned(),
             credentials: credentials.ok_or(ConfigError::Needed {
@@ -230,12 +237,42 @@ impl Reader<'_> {
         }))
     }
 
+    /// Reads the kind of server-side encryption, and the id of its key.
+    fn encryption(
+        &self,
+        provider: Provider,
+    ) -> Result<(Option<String>, Option<String>), ConfigError> {
+        let kind = self.optional(
+            "bucket-encryption",
+            "AES256, aws:kms or aws:kms:dsse",
+            |text| matches!(text, "AES256" | "aws:kms" | "aws:kms:dsse").then(|| text.to_owned()),
+        )?;
+        let key = self.optional("bucket-kms-key", "the id, ARN or alias of a key", |text| {
+            let is_valid = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_graphic());
+            is_valid.then(|| text.to_owned())
+        })?;
+
+        if kind.is_some() && provider != Provider::S3 {
+            let why =
+                "it applies only to s3:// buckets. Choose the key in the store's own settings";
+            return Err(self.unusable("bucket-encryption", why));
+        }
+        if key.is_some() && matches!(kind.as_deref(), None | Some("AES256")) {
+            let why = "it needs --bucket-encryption aws:kms or aws:kms:dsse";
+            return Err(self.unusable("bucket-kms-key", why));
+        }
+
+        Ok((kind, key))
+    }
+
     fn first_cloud_option(&self) -> Option<&'static str> {
         [
             "bucket-credentials",
             "bucket-endpoint",
             "bucket-region",
             "bucket-ca",
+            "bucket-encryption",
+            "bucket-kms-key",
         ]
         .into_iter()
         .find(|key| self.values.get(key).is_some())
@@ -324,6 +361,14 @@ mod tests {
             ),
             ("bucket=logs bucket-credentials=hunter2", "(hidden)"),
             ("bucket=AccountName=a;AccountKey=hunter2", "az://CONTAINER"),
+            (
+                "bucket=az://a bucket-credentials=env bucket-encryption=AES256",
+                "only to s3://",
+            ),
+            (
+                "bucket=s3://a bucket-credentials=env bucket-kms-key=k",
+                "aws:kms",
+            ),
             ("bucket=s3:/logs", "s3://BUCKET/PREFIX"),
             ("bucket=s3://key:hunter2/x@logs", "--bucket-credentials"),
             (

@@ -782,6 +782,17 @@ pub const KEYS: &[Key] = &[
         "FILE",
         "CA certificates used to verify the object store [default: the system's CAs]",
     ),
+    unset(
+        "bucket-encryption",
+        "KIND",
+        "Server-side encryption that uploads to S3 request: AES256, aws:kms or aws:kms:dsse [default: the \
+         bucket's own]",
+    ),
+    unset(
+        "bucket-kms-key",
+        "KEY",
+        "Id, ARN or alias of the KMS key for --bucket-encryption [default: the key that AWS manages]",
+    ),
     one(
         "bucket-memory-bytes",
         "SIZE",

@@ -12,6 +12,7 @@ pub mod logging;
 mod process_role;
 pub mod security;
 mod security_options;
+mod shared_options;
 mod sources;
 mod table_options;
 mod template;

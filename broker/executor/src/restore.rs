@@ -5,6 +5,7 @@
 //!
 //! A backup in the bucket is restored in the same way, after a [`CutWriter`] has built each partition's log.
 
+mod ages;
 mod amendments;
 mod cut_writer;
 mod cuts;
@@ -16,6 +17,7 @@ use crate::salvage::{LogCopy, Salvage};
 use crate::shard_dirs::current_dir;
 use bytes::Bytes;
 use raftline_identity::{Identity, IdentityError};
+use raftline_proto::backups::BackupState;
 use raftline_proto::balancer::BalancerState;
 use raftline_proto::entry::{EntryBody, EntryInfo};
 use raftline_proto::ids::{
@@ -25,6 +27,7 @@ use raftline_proto::ids::{
 use raftline_proto::limits::TERM_MAX;
 use raftline_proto::links::LinkPhase;
 use raftline_proto::metadata::{HistoryStamp, PartitionRecord, ReplicaChanges, Setback};
+use raftline_proto::time::Timestamp;
 use raftline_shard::controller::apply::apply;
 use raftline_shard::controller::recovery::unused_producer_id;
 use raftline_shard::controller::snapshots;
@@ -87,6 +90,8 @@ pub struct BestLog {
     pub corrupt_copies: Vec<NodeId>,
     /// Set if the log is assembled from the intact entries of corrupt copies.
     pub salvage: Option<Salvage>,
+    /// The highest timestamp of a record in a copied data directory.
+    newest: Option<Timestamp>,
     last: EntryId,
     end: Position,
     files: Vec<PathBuf>,
@@ -651,6 +656,7 @@ fn partition_log<D: Disk>(
         offsets: salvage.start.1..salvage.end.1,
         is_truncated: salvage.is_truncated,
         corrupt_copies: salvage.truncated_copies.clone(),
+        newest: best.and_then(|best| best.newest),
         last: salvage.end.0,
         end: Position::ZERO,
         files: Vec::new(),
@@ -700,6 +706,11 @@ fn best_log<D: Disk>(
             is_truncated: is_cut,
             corrupt_copies: Vec::new(),
             salvage: None,
+            newest: log
+                .newest(log.next_offset())
+                .ok()
+                .flatten()
+                .map(|(_, time)| time),
             last,
             end,
             journaled: files
@@ -795,6 +806,11 @@ fn inherited(old: &MetadataImage, cluster: (ClusterId, String)) -> MetadataImage
         balancer: Arc::new(BalancerState {
             settings: old.balancer.settings,
             ..BalancerState::default()
+        }),
+        // The new cluster has its own folder in the bucket, with its own marker.
+        backups: Arc::new(BackupState {
+            stored: old.backups.stored,
+            ..BackupState::default()
         }),
         applied: new.applied,
         term: new.term,

@@ -7,6 +7,7 @@
 pub mod ballast;
 pub mod checked_line;
 mod conflict;
+mod copy_mark;
 mod copy_token;
 mod error;
 mod file;
@@ -35,6 +36,7 @@ pub use file::NAME as FILE_NAME;
 use rollback_marker::RollbackMarker;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
+use std::sync::atomic::AtomicBool;
 
 /// A data directory that this process has locked, with its stored facts about itself and its peers.
 #[derive(Debug)]
@@ -53,6 +55,7 @@ pub struct Identity {
     /// file lock with the descriptor, however the process ends.
     lock: Mutex<Option<DirectoryLock>>,
     formatted: bool,
+    has_copy_mark: AtomicBool,
 }
 
 /// The result of comparing a peer's data directory with the one that this broker has on record for that node id.
@@ -182,12 +185,17 @@ impl Identity {
             what,
         })?;
 
+        if is_copy {
+            copy_mark::write(directory)?;
+        }
+
         // Save the new count before sending any message, so that no two processes share a start number.
         facts.starts += 1;
         file::write(directory, &facts)?;
 
         let directory = directory.to_owned();
         Ok(Self {
+            has_copy_mark: AtomicBool::new(copy_mark::exists(&directory)),
             directory,
             facts: Mutex::new(facts),
             heard: Mutex::default(),

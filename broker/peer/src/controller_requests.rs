@@ -88,8 +88,8 @@ pub(crate) fn encode_command(
             })
         }
         ControllerCommand::SnapshotMetadata => Command::SnapshotMetadata(pb::SnapshotMetadata {}),
-        // A deposed balancer must change nothing, so its commands have no encoding. Peers reject the empty request.
-        ControllerCommand::Balancer(_) => {
+        // A deposed controller must change nothing, so its commands have no encoding. Peers reject the empty request.
+        ControllerCommand::Balancer(_) | ControllerCommand::UpdateBackups { .. } => {
             return pb::CoordinateRequest {
                 cluster_name,
                 command: None,

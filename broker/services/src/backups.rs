@@ -1,33 +1,40 @@
 //! Backups, and the verification and clean-up of the bucket (docs/internals/tiering.md). `proto/backups.proto`
 //! documents the operations, whose permissions the caller checks.
 //!
-//! The `controller` runs its `jobs` through a `host`, which reaches each partition's `leader` by `routing`.
+//! The `controller` runs its `jobs` through a `host`, which reaches each partition's `leader` by `routing`. Its `survey`
+//! compares the brokers' buckets and options.
 
+mod cleanups;
 mod controller;
 mod deletions;
 mod descriptions;
 mod host;
+mod inspections;
 mod jobs;
 mod leader;
 mod limits;
 mod routing;
+mod settings;
+mod survey;
 mod verification;
 
 use crate::audit::{self, changes};
 use crate::cluster::Cluster;
 use crate::forward::Forwarder;
 use crate::inquiry::InquiryError;
-use crate::inquiry::backups::{BackupInquiry, Purpose};
+use crate::inquiry::backups::{BackupInquiry, Packed, Purpose};
 use crate::local_node::LocalNode;
 use crate::partitions::Partitions;
 use crate::tiering::Tiering;
 use crate::transactions::TransactionCoordinators;
 use controller::Controller;
+use jobs::Jobs;
 use leader::Leader;
 use parking_lot::Mutex;
 use raftline_common::clock::Clock;
 use raftline_config::BucketOptions;
 use raftline_engine::view::NodeView;
+use raftline_identity::Identity;
 use raftline_proto::backup_api as api;
 use raftline_proto::ids::{ClusterId, NodeId};
 use raftline_proto::time::Monotonic;
@@ -35,6 +42,7 @@ use raftline_shard::limits::TIERING_LEVEL;
 use raftline_shard::upgrade_hint::upgrade_hint;
 use raftline_tiering::archiver::UploadError;
 use raftline_tiering::backup::cut::Interruption;
+use raftline_tiering::backup::inspection::CatalogReport;
 use raftline_tiering::bucket::{Bucket, BucketError};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -43,6 +51,7 @@ use tokio_util::sync::CancellationToken;
 /// The service for backups. Any broker accepts its operations, and the controller's broker runs the backups.
 pub struct Backups {
     node: NodeId,
+    identity: Arc<Identity>,
     view: Arc<NodeView>,
     clock: Clock,
     stop: CancellationToken,
@@ -52,6 +61,8 @@ pub struct Backups {
     leader: Arc<Leader>,
     /// `Some` while this broker is the controller.
     controller: Mutex<Option<Arc<Controller>>>,
+    /// The inspections of all backups, which verifications request.
+    inspections: Jobs<Arc<CatalogReport>>,
     /// The time until which deletions wait only briefly for their backup.
     deletion_backoff_until: Mutex<Monotonic>,
 }
@@ -97,6 +108,7 @@ impl Backups {
     ) -> Arc<Self> {
         let backups = Arc::new(Self {
             node: node.identity.node(),
+            identity: Arc::clone(&node.identity),
             view: Arc::clone(&node.view),
             clock: node.clock,
             stop: node.stop.clone(),
@@ -105,6 +117,7 @@ impl Backups {
             tiering: Arc::clone(tiering),
             leader: Arc::new(Leader::new(node, partitions, tiering, transactions)),
             controller: Mutex::default(),
+            inspections: Jobs::new(),
             deletion_backoff_until: Mutex::default(),
         });
 
@@ -147,6 +160,42 @@ impl Backups {
         let action = (request.repair && request.cursor.is_none()).then_some("repair-bucket");
 
         audited(action, Box::pin(self.verify_next(request))).await
+    }
+
+    /// Requests the adoption of the brokers' bucket, or waits briefly for a requested one.
+    pub async fn adopt(
+        &self,
+        request: api::AdoptBucketRequest,
+    ) -> Result<api::AdoptBucketResponse, BackupError> {
+        let action = request.ticket.is_empty().then_some("adopt-bucket");
+        let inquiry = BackupInquiry::Adopt {
+            ticket: request.ticket,
+            accept_loss: request.accept_loss,
+        };
+
+        audited(action, Box::pin(self.ask_controller(inquiry))).await
+    }
+
+    /// Stores settings of backups in the metadata.
+    pub async fn configure(
+        &self,
+        request: api::ConfigureBackupsRequest,
+    ) -> Result<api::BackupSettings, BackupError> {
+        let details = serde_json::json!({
+            "all_topics": request.all_topics,
+            "interval_ms": request.interval_ms,
+            "retention_ms": request.retention_ms,
+            "reset": request.reset,
+        });
+        let change = || changes::one("configure-backups", "cluster", details.clone());
+        let inquiry = BackupInquiry::Configure(Packed::of_message(&request));
+
+        audit::recorded(
+            change,
+            Box::pin(self.ask_controller(inquiry)),
+            changes::outcome,
+        )
+        .await
     }
 
     /// Requests a backup, and waits until it is complete.

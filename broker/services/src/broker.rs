@@ -150,7 +150,7 @@ impl Broker {
             node.clock,
         ));
 
-        let tiering = Arc::new(Tiering::new(&node, options.bucket));
+        let tiering = Arc::new(Tiering::new(&node, options.bucket, &options.settings));
         let partitions = Arc::new(Partitions::new(&node, &tiering));
         let mut machines = MachineRegistry::new(EngineHandles::of(&node), node.stop.clone());
         let router = Arc::new(MachineRouter::new(&node, &forwarder));

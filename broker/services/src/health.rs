@@ -168,6 +168,7 @@ impl Health {
     pub fn warnings(&self) -> Vec<String> {
         let mut warnings = self.security.warnings(self.clock.now().wall);
         warnings.extend(self.tables.warnings());
+        warnings.extend(self.tiering.option_warnings());
         for (group, warning) in self.machines.warnings() {
             warnings.push(format!("{}: {warning}", self.view.name_of(group)));
         }

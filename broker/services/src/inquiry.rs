@@ -2,6 +2,7 @@
 
 pub mod backups;
 pub mod balancer;
+pub mod survey;
 
 use crate::limits::INQUIRY_WAIT;
 use bytes::Bytes;
@@ -64,6 +65,8 @@ pub enum Inquiry {
     Writable(Vec<u64>),
     Backups(backups::BackupInquiry),
     Balancer(balancer::BalancerInquiry),
+    /// Asks for the broker's options, and for what it finds in its bucket. The answer is a `survey::Report`.
+    Survey(Box<survey::Question>),
     /// Asks a leader to resolve a position in each of these partitions. The answer has, for each, the offsets from that
     /// position to the high watermark (or the last stable offset), or null.
     Offsets {
@@ -150,6 +153,8 @@ impl Inquiry {
             | Self::DeleteRecords { .. } => crate::limits::FORWARD_TIMEOUT,
             // These visit every partition of the broker.
             Self::Usage | Self::Links(_) | Self::Uploads(_) => INQUIRY_WAIT.saturating_mul(4),
+            // This one waits briefly for the bucket.
+            Self::Survey(_) => INQUIRY_WAIT.saturating_mul(2),
             Self::Broker
             | Self::History
             | Self::RecentHistory

@@ -217,6 +217,9 @@ impl Inspection {
                     (json_text(&statuses), Vec::new())
                 }
                 Inquiry::Backups(inquiry) => (self.backups.answer(inquiry).await, Vec::new()),
+                Inquiry::Survey(question) => {
+                    (json_text(&self.tiering.answer(*question).await), Vec::new())
+                }
                 Inquiry::Balancer(inquiry) => (self.balancer.answer(inquiry).await, Vec::new()),
                 Inquiry::Writable(groups) => {
                     (json_text(&self.own_writable(groups).await), Vec::new())

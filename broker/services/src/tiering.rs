@@ -1,16 +1,20 @@
 //! Uploads the partitions that this broker leads, and downloads records for readers (docs/internals/tiering.md).
 //!
 //! `supervisor` runs one `uploader` per partition. `downloads` and `read_ahead` fill the `cache`. All of them take their
-//! memory from a `budget`, and send their requests through a `metered_bucket`.
+//! memory from a `budget`, and send their requests through a `metered_bucket`. Writes also pass the `guard`, which
+//! follows this broker's `standing` in the cluster.
 
 mod budget;
 mod cache;
 mod downloads;
+pub(crate) mod guard;
 mod leader_log;
 mod limits;
 pub(crate) mod metered_bucket;
 mod read_ahead;
+mod replacements;
 pub(crate) mod restore_progress;
+mod standing;
 pub mod status;
 mod store;
 mod supervisor;
@@ -21,26 +25,31 @@ pub use store::BudgetedChunks;
 
 pub(crate) use downloads::Downloads;
 
+use super::inquiry::survey::{Question, Report};
 use super::local_node::LocalNode;
+use guard::GuardedBucket;
 use leader_log::LeaderHandle;
 use parking_lot::Mutex;
 use raftline_common::clock::Clock;
-use raftline_config::BucketOptions;
+use raftline_config::{BucketOptions, Values};
 use raftline_engine::threads::handle::Shards;
 use raftline_engine::view::NodeView;
 use raftline_executor::payload::FetchedBatches;
+use raftline_proto::backups::{BackupSettings, BackupState};
 use raftline_proto::ids::{GroupId, NodeId, Offset, Term};
 use raftline_proto::manifest::Chunk;
 use raftline_shard::types::{FetchError, ProduceError, TierAction, TierStatus};
 use raftline_tiering::archiver::UploadError;
 use raftline_tiering::bucket::Bucket;
 use restore_progress::RestoreProgress;
+use standing::Standing;
 use status::{BackupSummary, UploadStatus};
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 use store::Store;
 use uploader::Uploader;
+use warnings::{DamagedObject, SurveyWarnings};
 
 /// The service for this broker's transfers to and from the bucket.
 pub struct Tiering {
@@ -48,6 +57,9 @@ pub struct Tiering {
     view: Arc<NodeView>,
     shards: Arc<Shards>,
     clock: Clock,
+    standing: Arc<Standing>,
+    /// The part of this broker's answers to the controller that never changes.
+    report: Report,
     pub(crate) store: Option<Arc<Store>>,
     pub(crate) restores: RestoreProgress,
     uploaders: Mutex<BTreeMap<GroupId, Arc<Uploader>>>,
@@ -55,17 +67,38 @@ pub struct Tiering {
     /// The reason why the last clean-up failed, while this broker is the controller.
     pub(crate) cleanup_failure: Mutex<Option<String>>,
     /// One unrepaired object of each partition, from its last verification on this broker.
-    damaged: Mutex<BTreeMap<GroupId, String>>,
+    damaged: Mutex<BTreeMap<GroupId, DamagedObject>>,
+    /// The differences between the brokers, while this broker is the controller.
+    pub(crate) survey_warnings: Mutex<SurveyWarnings>,
 }
 
 impl Tiering {
-    pub(crate) fn new(node: &LocalNode, bucket: Option<(BucketOptions, Arc<dyn Bucket>)>) -> Self {
+    pub(crate) fn new(
+        node: &LocalNode,
+        bucket: Option<(BucketOptions, Arc<dyn Bucket>)>,
+        settings: &Values,
+    ) -> Self {
+        let own_options = bucket.as_ref().map(|(options, _)| options.backups);
+        let standing = Arc::new(Standing::new(node, own_options));
+        let is = |name: &str, text: &str| {
+            settings
+                .get(name)
+                .is_some_and(|value| value.texts == [text])
+        };
+
         Self {
+            report: Report {
+                options: settings.shared(),
+                declines_bucket: is("bucket", "none") || is("dev", "true"),
+                ..Report::default()
+            },
             node: node.identity.node(),
             view: Arc::clone(&node.view),
             shards: Arc::new(node.shards.clone()),
             clock: node.clock,
-            store: bucket.map(|(options, bucket)| Arc::new(Store::new(options, bucket))),
+            store: bucket.map(|(options, bucket)| Arc::new(Store::new(options, bucket, &standing))),
+            standing,
+            survey_warnings: Mutex::default(),
             restores: RestoreProgress::default(),
             uploaders: Mutex::default(),
             backups: Mutex::default(),
@@ -82,6 +115,35 @@ impl Tiering {
     /// Returns the bucket's options, if this broker has a bucket.
     pub fn options(&self) -> Option<&BucketOptions> {
         Some(&self.store.as_ref()?.options)
+    }
+
+    /// Returns the settings of backups that are in force.
+    pub fn backup_settings(&self) -> BackupSettings {
+        self.standing.state().settings()
+    }
+
+    /// Returns the state of backups, which the metadata has only from feature level 17.
+    pub(crate) fn backup_state(&self) -> BackupState {
+        self.standing.state()
+    }
+
+    pub(crate) fn guard(&self) -> Option<&GuardedBucket> {
+        Some(&self.store.as_ref()?.guard)
+    }
+
+    /// Answers the controller's question about this broker's options and bucket.
+    pub(crate) async fn answer(&self, question: Question) -> Report {
+        let search = question.search.clone();
+        self.standing.accept(question).await;
+
+        let mut report = self.report.clone();
+        report.is_copy = self.standing.identity.is_marked_as_copy();
+        if let Some(guard) = self.guard() {
+            report.is_copy = guard.is_copy();
+            report.bucket = Some(guard.report(&search).await);
+        }
+
+        report
     }
 
     /// Returns a `ChunkSource` for background work. It bypasses the cache, and so shows the bucket's current contents.

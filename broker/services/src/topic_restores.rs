@@ -7,6 +7,7 @@
 mod completion;
 mod group_offsets;
 mod limits;
+mod losses;
 mod partition_copy;
 mod plan;
 mod supervisor;
@@ -67,8 +68,10 @@ impl TopicRestores {
             if existing.running_restore() == Some(&plan.restore) {
                 return Ok(plan.response);
             }
+            let earlier = plan.earlier_topic.map(|hint| format!(". Note that {hint}"));
             return Err(BackupError::Exists(format!(
-                "topic {name} exists, and a restore never overwrites a topic. Choose another name with --as"
+                "topic {name} exists, and a restore never overwrites a topic. Choose another name with --as{}",
+                earlier.unwrap_or_default()
             )));
         }
 
@@ -117,6 +120,7 @@ impl TopicRestores {
         };
         if response.done {
             response.offsets_done = response.offsets_total;
+            response.losses = Box::pin(self.losses(restore, &topic.name)).await?;
             return Ok(response);
         }
 

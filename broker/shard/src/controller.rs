@@ -7,6 +7,7 @@
 
 pub mod access;
 pub mod apply;
+mod backups;
 pub mod balancer;
 pub mod broker_configs;
 pub mod brokers;

@@ -15,6 +15,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use raftline_proto::backups::BackupState;
 use raftline_proto::balancer::{BalancerState, MoveMark};
 use raftline_proto::ids::{
     ClusterId, GroupId, Incarnation, Index, NodeId, PartitionIndex, ProducerId, Term, TopicId,
@@ -61,6 +62,8 @@ pub struct MetadataImage {
     pub links: links::Links,
     /// The instructions that operators have given the balancer.
     pub balancer: Arc<BalancerState>,
+    /// The identity of the bucket, and the settings of backups.
+    pub backups: Arc<BackupState>,
 }
 
 /// The brokers that should be the metadata group's voters, once any membership change is complete.
@@ -120,6 +123,12 @@ impl MetadataImage {
                 .get(&node)
                 .is_some_and(|broker| broker.machines.contains(name))
         })
+    }
+
+    /// Returns whether the broker is known not to reach the cluster's bucket, although other brokers do.
+    #[must_use]
+    pub fn lacks_bucket(&self, node: NodeId) -> bool {
+        self.backups.excluded.contains(&node)
     }
 
     /// Returns the broker's rack, or `None` if it has none or is not registered.

@@ -158,6 +158,9 @@ pub const TOPIC_DEFAULTS_LEVEL: u32 = 16;
 /// The feature level from which a topic stores a broker's `--default-*` options apart from its own configs.
 pub const FALLBACKS_LEVEL: u32 = 17;
 
+/// The feature level from which the metadata has the identity of the bucket and the settings of backups.
+pub const BACKUP_STATE_LEVEL: u32 = 17;
+
 /// The feature level from which a manifest's rows say from when their records age.
 pub const ROW_TIMES_LEVEL: u32 = 17;
 
@@ -306,5 +309,8 @@ pub const STAGGERED_AT_ONCE: usize = 64;
 
 /// The period to which [`STAGGERED_AT_ONCE`] applies.
 pub const STAGGER_INTERVAL: Duration = Duration::from_millis(20);
+
+/// The time for which local retention relies on the uploader having found an object in the bucket.
+pub const UPLOAD_CONFIRMATION_TIME: Duration = Duration::from_secs(60);
 
 const _: () = assert!(OPEN_TRANSACTIONS_MAX < PRODUCERS_MAX);

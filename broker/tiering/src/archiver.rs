@@ -3,6 +3,7 @@
 //! An object counts once a committed splice names it. A deposed leader or a failed attempt therefore leaves at most an
 //! unused object, which the clean-up deletes.
 
+mod losses;
 mod rows;
 mod uploads;
 
@@ -50,6 +51,11 @@ pub trait LeaderLog: Send + Sync {
         work: impl FnOnce() -> T + Send + 'static,
     ) -> impl Future<Output = Option<T>> + Send {
         std::future::ready(Some(work()))
+    }
+
+    /// Returns whether this broker's bucket is known, at this moment, to be the one that the whole cluster uses.
+    fn confirm_bucket(&self) -> impl Future<Output = Result<bool, BucketError>> + Send {
+        std::future::ready(Ok(true))
     }
 
     /// Reads the clocks.
@@ -192,13 +198,19 @@ impl<L: LeaderLog> Archiver<L> {
             return tidied;
         }
 
-        // An unreadable page or inherited object must not stop new uploads.
+        let confirmed = self.confirm_uploads(status).await;
+        if confirmed == Ok(Activity::Changed) {
+            return confirmed;
+        }
+
+        // An unreadable page or older object must not stop new uploads.
         if self.policy.mode == UploadMode::On && !status.has_cut && self.is_base_due(status) {
             self.upload_base().await?;
         } else if is_due {
             self.upload(status).await?;
         } else {
             tidied?;
+            confirmed?;
             return self.adopt(status).await;
         }
 

@@ -1,10 +1,12 @@
 //! The description of a backup. Only the bucket lists the backups, so a restore needs nothing else.
 //!
-//! [`catalog`] finds, loads and stores descriptions, [`cut`] takes a backup, and [`verification`] checks objects.
+//! [`catalog`] finds, loads and stores descriptions, and [`cut`] takes a backup. [`inspection`] looks up a backup's
+//! objects, and [`verification`] reads their records.
 
 pub mod catalog;
 mod codec;
 pub mod cut;
+pub mod inspection;
 #[cfg(test)]
 pub(crate) mod testing;
 pub mod verification;
@@ -12,7 +14,7 @@ pub mod verification;
 pub use catalog::{choose, list_backups, list_clusters, load, load_metadata};
 
 use crate::folder::Folder;
-use raftline_proto::ids::{ClusterId, Index, Offset, Term, TopicId};
+use raftline_proto::ids::{ClusterId, Index, Offset, PartitionIndex, Term, TopicId};
 use raftline_proto::link_state::LinkState;
 use raftline_proto::manifest::Chunk;
 use raftline_proto::time::Timestamp;
@@ -94,6 +96,22 @@ impl Backup {
     #[must_use]
     pub const fn is_consistent(&self) -> bool {
         self.inconsistencies.is_empty()
+    }
+
+    /// Returns the folders of all partitions.
+    pub fn folders(&self) -> impl Iterator<Item = Folder> {
+        self.topics.iter().flat_map(|(id, topic)| {
+            (0..).zip(&topic.partitions).map(|(index, _)| Folder {
+                topic: *id,
+                partition: PartitionIndex(index),
+            })
+        })
+    }
+
+    /// Returns the name of a topic of the backup.
+    #[must_use]
+    pub fn name_of(&self, topic: TopicId) -> Option<String> {
+        Some(self.topics.get(&topic)?.name.clone())
     }
 
     /// Returns a partition's part, if the partition existed.

@@ -55,3 +55,17 @@ pub enum BucketError {
     #[error("{0}")]
     Unavailable(String),
 }
+
+impl BucketError {
+    /// Returns whether the object is corrupt, if it is either corrupt or missing.
+    ///
+    /// # Errors
+    /// Returns any other error, which says nothing about the object's contents.
+    pub fn is_corruption(self) -> Result<bool, Self> {
+        match self {
+            Self::Missing { .. } => Ok(false),
+            Self::Corrupt { .. } => Ok(true),
+            Self::NewerFormat { .. } | Self::Misconfigured(_) | Self::Unavailable(_) => Err(self),
+        }
+    }
+}

@@ -95,6 +95,7 @@ impl Cleanup {
                 .map(|backup| backup.id),
         );
         kept.extend(backups.last().map(|backup| backup.id));
+        kept.extend(catalog.last_complete().map(|backup| backup.id));
 
         if let Some(newest) = catalog::choose(&backups, None) {
             let backup = catalog::load(bucket, &newest).await?;
@@ -125,19 +126,15 @@ impl Cleanup {
         let mut state = self.state();
         state.snapshots.insert(backup.metadata.stored_by);
 
-        for (id, topic) in &backup.topics {
-            for (index, part) in (0..).zip(&topic.partitions) {
-                if let Some(manifest) = part.manifest {
-                    let folder = Folder {
-                        topic: *id,
-                        partition: PartitionIndex(index),
-                    };
-                    state
-                        .floors
-                        .entry(folder)
-                        .or_default()
-                        .add(manifest, part.term);
-                }
+        for folder in backup.folders() {
+            if let Some(part) = backup.partition(folder)
+                && let Some(manifest) = part.manifest
+            {
+                state
+                    .floors
+                    .entry(folder)
+                    .or_default()
+                    .add(manifest, part.term);
             }
         }
     }

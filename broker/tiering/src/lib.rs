@@ -9,6 +9,8 @@ pub mod backup;
 pub mod bucket;
 pub mod cleanup;
 pub mod folder;
+pub mod identity;
+pub mod inventory;
 pub mod limits;
 pub mod object;
 pub mod reader;

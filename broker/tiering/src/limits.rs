@@ -59,3 +59,9 @@ pub const FLOOR_MANIFESTS: usize = 4;
 
 /// The partitions that are cleaned at once, and the deletions that each runs at once.
 pub const CLEANUPS_AT_ONCE: usize = 6;
+
+/// The partitions of a backup whose objects are looked up at once.
+pub const INSPECTIONS_AT_ONCE: usize = 16;
+
+/// The separate losses that are kept for one partition of a backup. The last one covers any further ones.
+pub const LOSSES_MAX: usize = 8;

@@ -1,7 +1,10 @@
 //! Reads a partition's records from the bucket. A read returns verified batches or an error, and never skips a record.
 
 mod rescan;
+mod salvage;
 mod searches;
+
+pub use salvage::{Extent, Salvaged};
 
 use crate::bucket::BucketError;
 use crate::folder::{ChunkSource, Folder};

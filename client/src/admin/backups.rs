@@ -53,6 +53,10 @@ calls! {
     restore_topic(RestoreTopicRequest) -> RestoreTopicResponse: "restore the topic", true, BUCKET_WAIT;
     describe_topic_restore(DescribeTopicRestoreRequest) -> DescribeTopicRestoreResponse:
         "describe the topic's restore", false, BUCKET_WAIT;
+    describe_backup_settings(DescribeBackupSettingsRequest) -> BackupSettings:
+        "describe the backup settings", false, Duration::ZERO;
+    configure_backups(ConfigureBackupsRequest) -> BackupSettings: "configure backups", true, Duration::ZERO;
+    adopt_bucket(AdoptBucketRequest) -> AdoptBucketResponse: "adopt the bucket", true, POLL_WAIT;
 }
 
 /// Turns the statuses that are specific to backups into errors, which are not retried.

@@ -92,7 +92,8 @@ received! {
 
     /// A warning about one broker's use of the bucket.
     BucketWarning = BucketWarning {
-        /// `failing`, `lagging`, `backup_old`, `inherited` or `missing`. Later versions may add kinds.
+        /// `failing`, `lagging`, `backup_old`, `backup_damaged`, `inherited`, `missing` or `unverified`.
+        /// Later versions may add kinds.
         kind: String,
         /// The cause and the next step. It can quote the object store, so escape it before printing.
         message: String,

@@ -115,7 +115,7 @@ pub(super) fn get_marks(
 }
 
 /// Rejects a duration that would be read back differently, because the controller applies its own unencoded record.
-fn put_duration(writer: &mut Writer, duration: Duration) -> Result<(), PayloadError> {
+pub(super) fn put_duration(writer: &mut Writer, duration: Duration) -> Result<(), PayloadError> {
     let millis = u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
     if Duration::from_millis(millis) != duration {
         return Err(PayloadError::Invalid { what: "duration" });

@@ -364,6 +364,7 @@ pub fn metadata() -> impl Strategy<Value = Vec<MetadataRecord>> {
         ("[a-z]{1,20}", configs())
             .prop_map(|(group, configs)| MetadataRecord::GroupConfigured { group, configs }),
         configs().prop_map(|configs| MetadataRecord::TopicDefaults { configs }),
+        backup_state().prop_map(|state| MetadataRecord::Backups(state.into())),
         access_record().prop_map(MetadataRecord::Access),
         (
             "[a-z]{1,20}",
@@ -544,4 +545,46 @@ fn access_record() -> impl Strategy<Value = AccessRecord> {
         credential,
         quota
     ]
+}
+
+fn backup_state() -> impl Strategy<Value = raftline_proto::backups::BackupState> {
+    use proptest::collection::{btree_map, btree_set};
+    use proptest::option::of;
+    use raftline_proto::backups::{BackupSettings, BackupState, BucketId, StoredSettings};
+    use raftline_proto::time::Timestamp;
+
+    let node = || any::<u32>().prop_map(NodeId);
+    let duration = || any::<u64>().prop_map(std::time::Duration::from_millis);
+    let settings =
+        (any::<bool>(), duration(), duration()).prop_map(|(all_topics, interval, retention)| {
+            BackupSettings {
+                all_topics,
+                interval,
+                retention,
+            }
+        });
+    let stored = (of(any::<bool>()), of(duration()), of(duration())).prop_map(
+        |(all_topics, interval, retention)| StoredSettings {
+            all_topics,
+            interval,
+            retention,
+        },
+    );
+
+    (
+        of(any::<u128>().prop_map(BucketId)),
+        btree_set(node(), 0..4),
+        btree_map(node(), settings, 0..4),
+        stored,
+        of(any::<i64>().prop_map(Timestamp)),
+    )
+        .prop_map(
+            |(bucket, excluded, options, stored, restored_at)| BackupState {
+                bucket,
+                excluded,
+                options,
+                stored,
+                restored_at,
+            },
+        )
 }

@@ -29,6 +29,7 @@ pub(super) async fn run(
             "bytes": total.bytes,
             "compared_bytes": total.compared_bytes,
             "damaged": total.damaged.iter().map(damage_document).collect::<Value>(),
+            "damaged_backups": total.damaged_backups,
         });
         common.print(&report(&total), &document)?;
     }
@@ -55,7 +56,13 @@ async fn verify(
         total.objects += part.objects;
         total.bytes += part.bytes;
         total.compared_bytes += part.compared_bytes;
-        total.damaged.extend(part.damaged);
+        total.damaged_backups.extend(part.damaged_backups);
+
+        // The last backup and its partition both name an object that they share.
+        for object in part.damaged {
+            total.damaged.retain(|known| known.key != object.key);
+            total.damaged.push(object);
+        }
 
         progress.show(&format!(
             "Verified {} of {}: {}, {}",
@@ -83,6 +90,14 @@ fn report(total: &VerifyBucketResponse) -> String {
 
     for object in &total.damaged {
         text += &damage_text(object);
+    }
+
+    if let (Some(first), Some(last)) = (total.damaged_backups.first(), total.damaged_backups.last())
+    {
+        text += &format!(
+            "\nFound damage in {}, from {first} to {last}. `raftline backup describe ID` shows what one lacks.\n",
+            counted(total.damaged_backups.len(), "earlier backup")
+        );
     }
 
     if total.damaged.iter().any(|object| object.repaired) {

@@ -31,6 +31,7 @@ pub struct Finding {
 #[serde(rename_all = "snake_case")]
 pub enum FindingCode {
     Alarm,
+    BackupDamaged,
     BackupOld,
     BalancerPaused,
     BrokerDataLost,
@@ -40,6 +41,7 @@ pub enum FindingCode {
     BrokerWarning,
     BucketFailing,
     BucketMissing,
+    BucketUnverified,
     ClockSkew,
     ConnectionLimit,
     DiskFull,

@@ -215,6 +215,8 @@ pub(crate) fn bucket_warnings(status: &NodeStatus) -> Vec<Finding> {
             "failing" => FindingCode::BucketFailing,
             "missing" => FindingCode::BucketMissing,
             "lagging" => FindingCode::UploadLagging,
+            "unverified" => FindingCode::BucketUnverified,
+            "backup_damaged" => FindingCode::BackupDamaged,
             "backup_old" => FindingCode::BackupOld,
             "inherited" => FindingCode::InheritedObjects,
             _ => FindingCode::BrokerWarning,

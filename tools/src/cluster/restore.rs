@@ -17,6 +17,7 @@ use raftline_shard::controller::internal_topics::TRANSACTIONS;
 use raftline_shard::topic_configs::tiers::may_leave_disk;
 use regions::MissingSlots;
 use serde_json::{Value, json};
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
@@ -60,7 +61,10 @@ fn restore_copies(
     let now = Timestamp(crate::clock::wall_ms());
     let missing = regions::complete(&mut restore, &backups, now).map_err(RestoreError::Unstable)?;
 
+    let lifted = lift_retention(&mut restore, now);
+
     let mut lines: Vec<String> = restore.partitions.iter().map(line).collect();
+    lines.extend(retention_lines(&lifted));
     lines.extend(missing.iter().map(MissingSlots::line));
     if restore.topics().named(TRANSACTIONS.name).is_some() {
         lines.push(TRANSACTIONS_NOTE.to_owned());
@@ -107,9 +111,36 @@ fn restore_copies(
         common,
         &json!({ "partitions": partitions, "metadata_cut": restore.is_metadata_truncated,
             "metadata_passed_over": numbers(&restore.corrupt_metadata_copies), "done": !args.dry_run,
+            "lifted_retention": lifted,
             "missing_slots": missing.iter().map(MissingSlots::document).collect::<Value>() }),
         &lines.join("\n"),
     )
+}
+
+/// Keeps the records of old copies from expiring at once. Their newest record stands for the time of the copies.
+fn lift_retention(restore: &mut Restore, now: Timestamp) -> BTreeMap<String, i64> {
+    let mut filled = BTreeSet::new();
+    for partition in &restore.partitions {
+        if partition
+            .source
+            .as_ref()
+            .is_some_and(|log| !log.offsets.is_empty())
+        {
+            filled.insert(partition.record.group);
+        }
+    }
+
+    let copied_at = restore.newest_record(now).unwrap_or(now);
+    restore.lift_retention(copied_at, now, |group| filled.contains(&group))
+}
+
+fn retention_lines(lifted: &BTreeMap<String, i64>) -> impl Iterator<Item = String> {
+    lifted.iter().map(|(topic, retention_ms)| {
+        format!(
+            "{topic} gets retention.ms=-1, because {retention_ms} would delete all its records at once. To undo that, \
+             run `raftline topic alter {topic} -c retention.ms={retention_ms}`"
+        )
+    })
 }
 
 fn write_failure(error: RestoreError) -> anyhow::Error {

@@ -96,9 +96,11 @@ async fn observe(
 pub(super) const FAILING: &str = "bucket-failing";
 
 /// Each cause may lead to the later ones.
-const CAUSES: [(FindingCode, &str); 4] = [
+const CAUSES: [(FindingCode, &str); 6] = [
     (FindingCode::BucketMissing, "bucket-missing"),
     (FindingCode::BucketFailing, FAILING),
+    (FindingCode::BucketUnverified, FAILING),
+    (FindingCode::BackupDamaged, FAILING),
     (FindingCode::UploadLagging, "upload-lagging"),
     (FindingCode::BackupOld, "backup-old"),
 ];

@@ -1,6 +1,7 @@
 //! Describes the records of the metadata log for `log dump`.
 
 use raftline_proto::access::AccessRecord;
+use raftline_proto::backups::BackupState;
 use raftline_proto::balancer::{BalancerState, MoveMark};
 use raftline_proto::ids::PartitionIndex;
 use raftline_proto::links::{CopyPhase, Cutover, LinkChange, LinkPhase, LinkRecord, TopicLink};
@@ -62,6 +63,7 @@ pub(super) fn describe(record: &MetadataRecord) -> String {
                 None => format!("{api} table binding of user {} deleted", binding.user),
             }
         }
+        MetadataRecord::Backups(state) => backups(state),
         MetadataRecord::Balancer(state) => balancer(state),
         MetadataRecord::MovesMarked { id, marks } => format!(
             "topic {id} has the balancer's moves {}",
@@ -118,6 +120,26 @@ pub(super) fn describe(record: &MetadataRecord) -> String {
             format!("next schema id {next} in context `{context}`")
         }
     }
+}
+
+fn backups(state: &BackupState) -> String {
+    let settings = state.settings();
+    let bucket = state.bucket.map_or("none".to_owned(), |id| id.to_string());
+    let selection = if settings.all_topics {
+        "all"
+    } else {
+        "selected"
+    };
+    let mut text = format!(
+        "bucket {bucket}, backups of {selection} topics every {} ms, kept for {} ms",
+        settings.interval.as_millis(),
+        settings.retention.as_millis()
+    );
+
+    if !state.excluded.is_empty() {
+        text += &format!(", not on brokers {}", list(&state.excluded));
+    }
+    text
 }
 
 fn balancer(state: &BalancerState) -> String {

@@ -1,5 +1,6 @@
 //! `raftline topic restore`: starts a topic's restore from a backup, and follows it. The brokers do the work.
 
+use crate::failure::{Code, require};
 use crate::global_options::GlobalOptions;
 use crate::output::{self, note, printable};
 use crate::progress::Progress;
@@ -54,16 +55,25 @@ pub(super) async fn run(common: &GlobalOptions, args: RestoreTopicArgs) -> anyho
         note(&format!("warning: {}", printable(warning)));
     }
 
+    let mut losses = Vec::new();
     if !request.dry_run {
-        follow(&calls, &plan.topic)
+        losses = follow(&calls, &plan.topic)
             .await
             .context("the restore has begun, but its progress is unknown")?;
     }
-    print_outcome(common, &request, plan)
+    print_outcome(common, &request, plan, &losses)?;
+
+    require!(
+        losses.is_empty(),
+        Code::CorruptData,
+        "the topic was restored without the lost records. To get them, put their objects back or choose another \
+         backup, and restore again"
+    );
+    Ok(())
 }
 
-/// Waits until the topic is writable, however long that takes.
-async fn follow(calls: &BackupCalls, topic: &str) -> anyhow::Result<()> {
+/// Waits until the topic is writable, however long that takes. Returns the descriptions of the skipped records.
+async fn follow(calls: &BackupCalls, topic: &str) -> anyhow::Result<Vec<String>> {
     let request = pb::DescribeTopicRestoreRequest {
         topic: topic.to_owned(),
     };
@@ -72,7 +82,7 @@ async fn follow(calls: &BackupCalls, topic: &str) -> anyhow::Result<()> {
     loop {
         let state = calls.describe_topic_restore(&request).await?;
         if state.done {
-            return Ok(());
+            return Ok(state.losses);
         }
 
         let remark = match state.errors.first() {
@@ -92,6 +102,7 @@ fn print_outcome(
     common: &GlobalOptions,
     request: &pb::RestoreTopicRequest,
     plan: pb::RestoreTopicResponse,
+    losses: &[String],
 ) -> anyhow::Result<()> {
     let mut rows = Vec::new();
     let mut partitions = Vec::new();
@@ -114,19 +125,24 @@ fn print_outcome(
     } else {
         "Restored"
     };
-    let text = format!(
+    let mut text = format!(
         "{verb} topic {} from backup {} of {}.\n\n{}",
         plan.topic,
         backup.id,
         time::format_time(backup.time_ms),
         output::table(&["PARTITION", "START OFFSET", "END OFFSET"], &rows)
     );
+    for loss in losses {
+        text += &format!("LOST: {}\n", printable(loss));
+    }
+
     let document = json!({
         "topic": plan.topic,
         "source_topic": request.topic,
         "backup": { "id": backup.id, "time_ms": backup.time_ms, "consistent": backup.consistent },
         "partitions": partitions,
         "warnings": plan.warnings,
+        "losses": losses,
         "restored": !request.dry_run,
     });
     common.print(&text, &document)

@@ -169,7 +169,9 @@ pub(super) fn is_closed(observation: &Observation<'_>, origin: Origin, node: Nod
         .is_some_and(|condition| !condition.is_healthy());
     let is_unsuitable = is_unhealthy || observation.image.balancer.drained.contains(&node);
 
-    (is_unsuitable && origin != Origin::Command) || is_cordoned(observation.image, node)
+    (is_unsuitable && origin != Origin::Command)
+        || is_cordoned(observation.image, node)
+        || observation.image.lacks_bucket(node)
 }
 
 /// Returns whether the plan should avoid the broker, because it may be flapping. An operator's plan does not.

@@ -1,6 +1,8 @@
-//! Classifies failed requests. No message quotes a URL or a response's body, because those can contain secrets.
+//! Classifies failed requests. A URL or a response's body can contain secrets, so messages quote only the store's own
+//! explanation, and not for wrong credentials.
 
 use crate::CloudLocation;
+use crate::limits::STORE_MESSAGE_CHARS_MAX;
 use hyper::http::response::Parts;
 use raftline_tiering::bucket::BucketError;
 use std::error::Error;
@@ -33,6 +35,10 @@ pub(super) enum Failure {
     )]
     Rejected(String),
     #[error(
+        "the store refused the request ({0}). Check the bucket's settings and the --bucket options"
+    )]
+    BadRequest(String),
+    #[error(
         "TLS failed with {0}. Check the scheme of --bucket-endpoint, and give a private CA with --bucket-ca"
     )]
     Tls(String),
@@ -56,6 +62,10 @@ impl Failure {
         let summary = format!("{address} returned HTTP {status} {code}")
             .trim_end()
             .to_owned();
+        let explained = match explanation(&body) {
+            Some(message) => format!("{summary}: {message}"),
+            None => summary.clone(),
+        };
 
         match (status, code) {
             // A 404 without one of these codes may come from any web server, and says nothing about the object.
@@ -68,12 +78,14 @@ impl Failure {
                     Self::Region(region.to_owned())
                 }),
             _ if status == 401 || CREDENTIAL_CODES.contains(&code) => Self::Credentials(summary),
-            (403, _) => Self::Permission(summary),
+            (403, _) => Self::Permission(explained),
+            (501, _) => Self::BadRequest(explained),
             (408 | 409 | 429 | 500.., _)
             | (_, "RequestTimeout" | "IncompleteBody" | "XAmzContentSHA256Mismatch") => {
-                Self::Server(summary)
+                Self::Server(explained)
             }
-            _ => Self::Rejected(summary),
+            (400, _) => Self::BadRequest(explained),
+            _ => Self::Rejected(explained),
         }
     }
 
@@ -94,6 +106,7 @@ impl Failure {
             | Self::Region(_)
             | Self::Clock
             | Self::Rejected(_)
+            | Self::BadRequest(_)
             | Self::Tls(_) => BucketError::Misconfigured(message),
             Self::NotDeleted
             | Self::Network(_)
@@ -130,6 +143,21 @@ fn field<'a>(head: &'a Parts, header: &str, body: &'a str, element: &str) -> Opt
         .all(|byte| byte.is_ascii_alphanumeric() || byte == b'-');
 
     (is_identifier && (1..=64).contains(&value.len())).then_some(value)
+}
+
+/// Returns the first line of an XML body's `Message`, as printable ASCII. Azure's further lines differ each time.
+fn explanation(body: &str) -> Option<String> {
+    let (_, rest) = body.split_once("<Message>")?;
+    let line = rest.split(['<', '\r', '\n']).next()?;
+    let line = line.replace("&quot;", "\"").replace("&apos;", "'");
+
+    let printable = line
+        .chars()
+        .filter(|letter| letter.is_ascii_graphic() || *letter == ' ');
+    let message: String = printable.take(STORE_MESSAGE_CHARS_MAX).collect();
+    let message = message.trim().trim_end_matches('.');
+
+    (!message.is_empty()).then(|| message.to_owned())
 }
 
 const CREDENTIAL_CODES: [&str; 8] = [

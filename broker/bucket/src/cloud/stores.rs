@@ -8,7 +8,7 @@ use super::transport::Transport;
 use crate::{CloudLocation, CredentialSource, Provider};
 use hyper::Uri;
 use object_store::ObjectStore;
-use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, Checksum};
 use object_store::azure::{AzureConfigKey, MicrosoftAzureBuilder};
 use object_store::gcp::GoogleCloudStorageBuilder;
 use object_store::list::PaginatedListStore;
@@ -22,10 +22,18 @@ pub(super) trait Store: ObjectStore + PaginatedListStore {}
 
 impl<T: ObjectStore + PaginatedListStore> Store for T {}
 
+/// Whether uploads to S3 have a checksum header. Buckets with Object Lock require one, and some stores reject it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum ChecksumHeader {
+    Omitted,
+    Sent,
+}
+
 /// Reads the keys and builds a client, without any request.
 pub(super) fn build(
     location: &CloudLocation,
     transport: &Transport,
+    checksum: ChecksumHeader,
 ) -> Result<Arc<dyn Store>, String> {
     let keys = match &location.credentials {
         CredentialSource::File(path) => Keys::from_file(path)?,
@@ -37,7 +45,8 @@ pub(super) fn build(
     let malformed = |expected| format!("the credentials are malformed: expected {expected}");
     Ok(match location.provider {
         Provider::S3 => {
-            let built = s3(location, &keys)?.with_http_connector(transport).build();
+            let builder = with_upload_headers(s3(location, &keys)?, location, checksum)?;
+            let built = builder.with_http_connector(transport).build();
             Arc::new(built.map_err(|_| malformed("an access key and its secret"))?)
         }
         Provider::Azure => {
@@ -100,6 +109,31 @@ fn s3(location: &CloudLocation, keys: &Keys) -> Result<AmazonS3Builder, String> 
     Ok(builder
         .with_access_key_id(keys.require(&["AWS_ACCESS_KEY_ID"])?)
         .with_secret_access_key(keys.require(&["AWS_SECRET_ACCESS_KEY"])?))
+}
+
+fn with_upload_headers(
+    mut builder: AmazonS3Builder,
+    location: &CloudLocation,
+    checksum: ChecksumHeader,
+) -> Result<AmazonS3Builder, String> {
+    if checksum == ChecksumHeader::Sent {
+        builder = builder.with_checksum_algorithm(Checksum::SHA256);
+    }
+
+    // The library exports these two keys only by their names.
+    for (name, value) in [
+        ("aws_server_side_encryption", &location.encryption),
+        ("aws_sse_kms_key_id", &location.kms_key),
+    ] {
+        if let Some(value) = value {
+            let key = name
+                .parse::<AmazonS3ConfigKey>()
+                .map_err(|error| error.to_string())?;
+            builder = builder.with_config(key, value);
+        }
+    }
+
+    Ok(builder)
 }
 
 /// Returns whether bytes cannot change on their way to an endpoint. Otherwise S3 must verify their hash, because the

@@ -29,6 +29,8 @@ impl Fixture {
             endpoint: Some(format!("http://{}", listener.local_addr().unwrap())),
             region: None,
             ca_file: None,
+            encryption: (provider == Provider::S3).then(|| "aws:kms".to_owned()),
+            kms_key: (provider == Provider::S3).then(|| "alias/logs".to_owned()),
         })?;
 
         Ok(Self {
@@ -45,10 +47,15 @@ impl Fixture {
         status: &str,
         body: &str,
     ) -> (Result<T, BucketError>, Vec<String>) {
-        let response = format!(
-            "HTTP/1.1 {status}\r\nconnection: close\r\netag: \"1\"\r\ncontent-length: {}\r\n\r\n{body}",
-            body.len()
-        );
+        self.answer_each(request, |_| (status, body)).await
+    }
+
+    /// Answers each attempt with the status and the body that `respond` returns for its head.
+    async fn answer_each<'a, T>(
+        &self,
+        request: BucketFuture<'_, T>,
+        respond: impl Fn(&str) -> (&'a str, &'a str),
+    ) -> (Result<T, BucketError>, Vec<String>) {
         let mut heads = Vec::new();
 
         let serving = async {
@@ -56,6 +63,12 @@ impl Fixture {
                 let mut socket = BufReader::new(socket);
                 let mut head = String::new();
                 while socket.read_line(&mut head).await.unwrap() > "\r\n".len() {}
+
+                let (status, body) = respond(&head);
+                let response = format!(
+                    "HTTP/1.1 {status}\r\nconnection: close\r\netag: \"1\"\r\ncontent-length: {}\r\n\r\n{body}",
+                    body.len()
+                );
 
                 heads.push(head);
                 socket.write_all(response.as_bytes()).await.unwrap();
@@ -148,6 +161,52 @@ async fn rotated_keys_are_used_after_a_rejection() {
 }
 
 #[tokio::test]
+async fn uploads_have_a_checksum_header_only_while_the_store_requires_one() {
+    let store = Fixture::open(Provider::S3, KEYS).await.unwrap();
+
+    for (is_required, attempts) in [(false, 1), (true, 2), (true, 1), (false, 2)] {
+        let respond = |head: &str| {
+            if head.contains("x-amz-checksum-sha256:") == is_required {
+                ("200 OK", "")
+            } else {
+                ("400 No", "<Error><Code>InvalidRequest</Code></Error>")
+            }
+        };
+        let (outcome, heads) = store
+            .answer_each(store.bucket.put("a", Vec::new()), respond)
+            .await;
+
+        assert_eq!((outcome, heads.len()), (Ok(()), attempts));
+        assert!(
+            heads[0].contains("x-amz-server-side-encryption: aws:kms"),
+            "{heads:?}"
+        );
+        assert!(heads[0].contains("kms-key-id: alias/logs"), "{heads:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_refusal_has_the_stores_explanation_unless_it_concerns_the_credentials() {
+    let store = Fixture::open(Provider::S3, KEYS).await.unwrap();
+
+    for (status, code, is_quoted) in [
+        ("400 No", "InvalidRequest", true),
+        ("403 No", "AccessDenied", true),
+        ("403 No", "SignatureDoesNotMatch", false),
+    ] {
+        let body = format!(
+            "<Error><Code>{code}</Code><Message>Key \u{1b}disabled.\nRequestId:7</Message></Error>"
+        );
+        let (outcome, _) = store
+            .answer(store.bucket.put("a", Vec::new()), status, &body)
+            .await;
+
+        let message = outcome.unwrap_err().to_string();
+        assert_eq!(message.contains(": Key disabled)"), is_quoted, "{message}");
+    }
+}
+
+#[tokio::test]
 async fn a_listing_that_repeats_its_page_fails() {
     let store = Fixture::open(Provider::S3, KEYS).await.unwrap();
     let page = "<ListBucketResult><IsTruncated>true</IsTruncated>\
@@ -183,6 +242,8 @@ fn the_endpoint_of_a_connection_string_needs_a_scheme() {
         endpoint: None,
         region: None,
         ca_file: None,
+        encryption: None,
+        kms_key: None,
     };
 
     for (endpoint, is_valid) in [("http://localhost:1/a", true), ("localhost:1/a", false)] {

@@ -1,10 +1,11 @@
-//! Sends HTTP requests with a timeout, one retry and a bounded response. It follows no redirect, so a store cannot
+//! Sends HTTP requests with a timeout on silence, one retry and a bounded response. It follows no redirect, so a store cannot
 //! send the broker to another host.
 
+use super::activity::{Activity, WatchedStream};
 use super::failure::Failure;
 use crate::limits::{
     BATCH_RESPONSE_BYTES_MAX, CONNECT_TIMEOUT, ERROR_BYTES_MAX, IDLE_CONNECTIONS_MAX, IDLE_TIMEOUT,
-    RESPONSE_BYTES_MAX, RETRY_PAUSE, attempt_timeout,
+    RESPONSE_BYTES_MAX, RETRY_PAUSE, usual_time,
 };
 use http_body_util::BodyExt;
 use hyper::body::{Body, Incoming};
@@ -42,6 +43,7 @@ pub(super) struct Transport {
 struct Connection {
     server: Server,
     sender: SendRequest<HttpRequestBody>,
+    activity: Activity,
     /// Dropping this closes the socket, which frees the object of a stalled upload.
     _driver: JoinSet<hyper::Result<()>>,
 }
@@ -91,11 +93,12 @@ impl Transport {
                 .map_err(|_| server.failure("connecting timed out"))??,
         };
 
-        let bytes =
-            requested_range(&request).map_or(request.body().content_length(), |range| range.len());
-        let response = timeout(attempt_timeout(bytes as u64), connection.exchange(request))
-            .await
-            .map_err(|_| server.failure("the request timed out"))??;
+        let activity = connection.activity.clone();
+        let silence_max = usual_time(request.body().content_length() as u64);
+        let response = tokio::select! {
+            response = connection.exchange(request) => response?,
+            () = activity.silence(silence_max) => return Err(server.failure("the request timed out")),
+        };
 
         let mut idle = self.idle.lock();
         if idle.len() < IDLE_CONNECTIONS_MAX {
@@ -125,6 +128,12 @@ impl Transport {
                 _ => server.failure(error),
             })?;
 
+        let activity = Activity::new();
+        let stream = WatchedStream {
+            stream,
+            activity: activity.clone(),
+        };
+
         let (sender, connection) = http1::handshake(TokioIo::new(stream))
             .await
             .map_err(|error| server.failure(error))?;
@@ -134,6 +143,7 @@ impl Transport {
         Ok(Connection {
             server: server.clone(),
             sender,
+            activity,
             _driver: driver,
         })
     }

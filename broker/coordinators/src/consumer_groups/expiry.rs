@@ -196,9 +196,17 @@ impl LeaderContext<'_> {
     }
 
     fn is_old(&self, since: Timestamp) -> bool {
-        let age = self.turn.now.wall.get().saturating_sub(since.get());
         let retention =
             i64::try_from(self.turn.config.offsets_retention.as_millis()).unwrap_or(i64::MAX);
-        age >= retention
+        let has_passed =
+            |since: Timestamp| self.turn.now.wall.get().saturating_sub(since.get()) >= retention;
+
+        has_passed(since) && self.restored_at().is_none_or(has_passed)
+    }
+
+    /// Returns when the cluster was restored. The groups of an old backup have had no chance to commit since then.
+    fn restored_at(&self) -> Option<Timestamp> {
+        let image = self.turn.config.group_configs.as_ref()?.0();
+        image.backups.restored_at
     }
 }

@@ -13,12 +13,13 @@ use raftline_proto::link_state::CopyStage;
 use raftline_proto::manifest::{Manifest, ManifestChange};
 use raftline_proto::metadata::PartitionRecord;
 use raftline_proto::time::Timestamp;
-use raftline_proto::transactions::{Marker, Outcome, Producer, Serial};
+use raftline_proto::transactions::{Marker, Producer};
 use raftline_shard::image::TopicImage;
 use raftline_shard::topic_configs::Settings;
 use raftline_storage::{Disk, Log, log_dir};
 use std::collections::BTreeMap;
 use std::io;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -109,6 +110,21 @@ impl<D: Disk> CutWriter<D> {
         Ok(())
     }
 
+    /// Leaves out offsets whose batches are lost. Their place holds abort markers for the open transactions, because a
+    /// producer's next marker would otherwise decide a transaction whose own marker is lost.
+    pub fn skip(&mut self, lost: &Range<Offset>, now: Timestamp) -> io::Result<()> {
+        let term = self.last.term.max(Term(1));
+        self.advance_to(lost.start.max(self.next_offset), term)?;
+
+        while self.next_offset < lost.end
+            && let Some((id, (_, epoch))) = self.open.pop_first()
+        {
+            self.push_abort(Producer { id, epoch }, term, now);
+        }
+
+        self.flush()
+    }
+
     /// Ends the log with the partition's state. Returns it with the number of transactions that were aborted.
     pub fn finish(mut self, now: Timestamp) -> io::Result<(BestLog, usize)> {
         self.advance_to(self.cut.offsets.end, self.new_term)?;
@@ -152,6 +168,7 @@ impl<D: Disk> CutWriter<D> {
             is_truncated: false,
             corrupt_copies: Vec::new(),
             salvage: None,
+            newest: None,
             last: self.last,
             end: self.log.durable_position(),
             files: names.iter().map(|name| self.dir.join(name)).collect(),
@@ -224,19 +241,17 @@ impl<D: Disk> CutWriter<D> {
     }
 
     fn abort_open(&mut self, now: Timestamp) -> usize {
-        let abort = Marker {
-            outcome: Outcome::Abort,
-            serial: Serial::NONE,
-            coordinator_epoch: 0,
-        };
         let open = std::mem::take(&mut self.open);
-
         for (&id, &(_, epoch)) in &open {
-            let (batch, info) = marker::build(Producer { id, epoch }, abort, now);
-            self.push(self.new_term, EntryBody::Data(info), Some(batch));
+            self.push_abort(Producer { id, epoch }, self.new_term, now);
         }
 
         open.len()
+    }
+
+    fn push_abort(&mut self, producer: Producer, term: Term, now: Timestamp) {
+        let (batch, info) = marker::build(producer, Marker::ABORT, now);
+        self.push(term, EntryBody::Data(info), Some(batch));
     }
 
     fn push_command(&mut self, command: Command) {

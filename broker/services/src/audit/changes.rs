@@ -121,8 +121,9 @@ pub(crate) fn of_command(command: &ControllerCommand) -> Vec<AuditedChange> {
         ),
         Command::ChangeAccess(changes) => changes.iter().flat_map(of_access).collect(),
         // Existing members also send `AdmitBroker`. The forwarding service audits it only for new brokers.
-        // The balancer's service audits its own commands, with their reasons.
+        // The services of the balancer and of backups audit their own commands, with their reasons.
         Command::AdmitBroker { .. }
+        | Command::UpdateBackups { .. }
         | Command::Balancer(_)
         | Command::RegisterBroker(_)
         | Command::SettlePartition { .. }

@@ -1,41 +1,49 @@
-//! Schedules and runs backups and clean-ups while this broker is the controller. The schedule continues from the times
-//! in the bucket, so a change of the controller postpones nothing.
+//! Schedules and runs backups while this broker is the controller. The schedule continues from the times in the bucket,
+//! so a change of the controller postpones nothing.
 
+use super::cleanups::CleanupOutcome;
 use super::descriptions::description_of;
 use super::host::Host;
 use super::jobs::Jobs;
-use super::limits::{BACKUP_RETRY_PAUSE, CLEANUP_RETRY_PAUSE, JOIN_WAIT, LISTING_RETRY_PAUSE};
+use super::limits::{BACKUP_RETRY_PAUSE, JOIN_WAIT, LISTING_RETRY_PAUSE, SCHEDULE_CHECK_INTERVAL};
+use super::survey::{Agreement, Survey};
 use super::{BackupError, Backups, Destination};
 use crate::inquiry::backups::Purpose;
 use crate::tiering::status::BackupSummary;
+use futures_util::future::join;
 use parking_lot::Mutex;
 use raftline_proto::backup_api as api;
-use raftline_proto::time::Timestamp;
+use raftline_proto::time::{Monotonic, Timestamp};
+use raftline_shard::image::MetadataImage;
 use raftline_tiering::backup::catalog::{self, Catalog};
 use raftline_tiering::backup::cut::{self, BackupHost, BackupOrder, Interruption};
+use raftline_tiering::backup::inspection::{Findings, Inspection};
 use raftline_tiering::backup::{Backup, BackupId};
 use raftline_tiering::bucket::BucketError;
-use raftline_tiering::cleanup::{Cleanup, CleanupReport, Expiry};
+use raftline_tiering::cleanup::Cleanup;
 use raftline_tiering::limits::STORE_WAIT;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The backups and clean-ups of one term.
+/// The backups, clean-ups and adoptions of one term.
 pub(super) struct Controller {
-    destination: Destination,
-    backups: Jobs<api::BackupDescription>,
-    cleanups: Jobs<CleanupReport>,
-    running_cleanup: Mutex<Option<Arc<Cleanup>>>,
+    pub destination: Destination,
+    pub survey: Arc<Survey>,
+    pub backups: Jobs<api::BackupDescription>,
+    pub cleanups: Jobs<CleanupOutcome>,
+    /// Each request says whether it accepts a loss.
+    adoptions: Jobs<api::AdoptBucketResponse, bool>,
+    pub running_cleanup: Mutex<Option<Arc<Cleanup>>>,
+    summary: Mutex<BackupSummary>,
+    /// Keeps an older listing from overwriting the labels of a newer one.
+    labelling: tokio::sync::Mutex<()>,
 }
 
 impl Backups {
     /// Runs until the broker stops.
     pub(crate) async fn run(self: Arc<Self>) {
-        if self.tiering.bucket().is_some() {
-            self.stop
-                .run_until_cancelled(Box::pin(self.follow_terms()))
-                .await;
-        }
+        let work = join(self.follow_terms(), self.run_inspections());
+        self.stop.run_until_cancelled(Box::pin(work)).await;
     }
 
     async fn follow_terms(&self) {
@@ -46,19 +54,8 @@ impl Backups {
             let Some(term) = self.forwarder.controller_term() else {
                 continue;
             };
-            let Ok(destination) = self.destination() else {
-                continue;
-            };
 
             let host = Host::new(self, term);
-            let controller = Arc::new(Controller {
-                destination,
-                backups: Jobs::new(),
-                cleanups: Jobs::new(),
-                running_cleanup: Mutex::default(),
-            });
-            *self.controller.lock() = Some(Arc::clone(&controller));
-
             let deposed = async {
                 while self.forwarder.controller_term() == Some(term)
                     && changes.changed().await.is_ok()
@@ -66,14 +63,49 @@ impl Backups {
             };
             tokio::select! {
                 () = deposed => {}
-                () = controller.run_backups(&host) => {}
-                () = controller.run_cleanups(&host) => {}
+                () = Box::pin(host.run_surveys()) => {}
+                () = Box::pin(self.run_jobs(&host)) => {}
             }
 
             *self.controller.lock() = None;
             self.tiering.report_backups(None);
             *self.tiering.cleanup_failure.lock() = None;
+            *self.tiering.survey_warnings.lock() = <_>::default();
             changes.mark_changed();
+        }
+    }
+
+    /// Runs the jobs that need a bucket, from the moment at which this broker can use one.
+    async fn run_jobs(&self, host: &Host<'_>) {
+        let mut changes = self.view.changes();
+        let destination = loop {
+            if let Ok(destination) = self.destination() {
+                break destination;
+            }
+            if self.tiering.bucket().is_none() || changes.changed().await.is_err() {
+                return std::future::pending().await;
+            }
+        };
+
+        let controller = Arc::new(Controller {
+            destination,
+            survey: Arc::clone(&host.survey),
+            backups: Jobs::new(),
+            cleanups: Jobs::new(),
+            adoptions: Jobs::new(),
+            running_cleanup: Mutex::default(),
+            summary: Mutex::new(BackupSummary {
+                since_ms: host.now().wall.0,
+                ..BackupSummary::default()
+            }),
+            labelling: <_>::default(),
+        });
+        *self.controller.lock() = Some(Arc::clone(&controller));
+
+        tokio::select! {
+            () = controller.run_backups(host) => {}
+            () = controller.run_cleanups(host) => {}
+            () = controller.run_adoptions(host) => {}
         }
     }
 }
@@ -88,208 +120,50 @@ impl Controller {
         Ok(api::CreateBackupResponse { ticket, backup })
     }
 
-    pub async fn poll_cleanup(
+    pub async fn poll_adoption(
         &self,
         ticket: &str,
-    ) -> Result<api::CleanBucketResponse, BackupError> {
-        let (ticket, finished) = self.cleanups.poll(ticket, Purpose::Request).await?;
-        let done = finished.is_some();
-        let running = self
-            .running_cleanup
-            .lock()
-            .as_ref()
-            .map(|cleanup| cleanup.report());
-        let report = finished.or(running).unwrap_or_default();
-
-        Ok(api::CleanBucketResponse {
+        accept_loss: bool,
+    ) -> Result<api::AdoptBucketResponse, BackupError> {
+        let (ticket, finished) = self.adoptions.poll(ticket, accept_loss).await?;
+        Ok(api::AdoptBucketResponse {
             ticket,
-            done,
-            expired_backups: report.expired_backups,
-            deleted_objects: report.deleted_objects,
-            deleted_bytes: report.deleted_bytes,
-            skipped_partitions: report.skipped_partitions,
-            doubts: report.doubts,
+            done: finished.is_some(),
+            ..finished.unwrap_or_default()
         })
     }
 
-    async fn run_backups(&self, host: &Host<'_>) {
-        let interval = self
-            .destination
-            .options
-            .backup_interval
-            .unwrap_or(Duration::MAX);
-        let tiering = &host.service.tiering;
-        let mut summary = BackupSummary {
-            since_ms: host.now().wall.0,
-            ..BackupSummary::default()
-        };
-        tiering.report_backups(Some(summary.clone()));
-
-        let report_error = |error: BucketError| {
-            tiering.report_backups(Some(BackupSummary {
-                problem: Some(error.to_string()),
-                ..summary.clone()
-            }));
-        };
-        let catalog = self.first_catalog(&self.backups, report_error).await;
-        let listed = catalog.map(|catalog| catalog.backups()).unwrap_or_default();
-        summary.consistent_at_ms = catalog::choose(&listed, None).map(|backup| backup.time.0);
-
-        let mut pause = time_left(
-            interval,
-            listed.last().map(|backup| backup.time),
-            host.now().wall,
-        );
-        let mut failure = None;
-
-        tiering.report_backups(Some(summary.clone()));
-
-        loop {
-            let is_requested = self.backups.requested_within(pause).await;
-            pause = interval;
-            if !is_requested && self.destination.options.backup_interval.is_none() {
-                continue;
-            }
-
-            let outcome =
-                Box::pin(self.take_backup(host, self.backups.start(), failure.as_ref())).await;
-            failure = outcome.as_ref().err().cloned();
-            if failure.is_some() {
-                pause = interval.min(BACKUP_RETRY_PAUSE);
-            }
-
-            summarise(&outcome, &mut summary);
-            tiering.report_backups(Some(summary.clone()));
-            self.backups
-                .finish(outcome.map(|backup| description_of(&backup)));
-        }
-    }
-
-    async fn take_backup(
-        &self,
-        host: &Host<'_>,
-        purpose: Purpose,
-        last_failure: Option<&BackupError>,
-    ) -> Result<Backup, BackupError> {
+    /// Updates the summary from the marks of the backups.
+    pub async fn read_labels(&self, service: &Backups) -> Result<(), BucketError> {
         let Destination {
-            bucket,
-            cluster,
-            options,
+            bucket, cluster, ..
         } = &self.destination;
-        let mut last_id = host.last_id.write().await;
-        let image = host.confirmed_image().await.ok_or(Interruption::Deposed)?;
+        let _turn = self.labelling.lock().await;
         let catalog = Catalog::read(bucket, *cluster).await?;
 
-        // A bucket that lists objects may still reject uploads. Find that out before any commit is delayed again.
-        if matches!(last_failure, Some(BackupError::Bucket(_))) {
-            catalog::store_metadata(
-                bucket,
-                *cluster,
-                next_id(&mut last_id, &catalog)?,
-                &image,
-                None,
-            )
-            .await?;
+        let mut damage = None;
+        if let Some(last) = catalog.backups().pop() {
+            let findings = catalog.findings(bucket, last.id).await?;
+            let image = service.view.image();
+            let lines = findings.describe(|id| Some(image.topics.get(id)?.name.clone()));
+            damage = lines
+                .into_iter()
+                .next()
+                .map(|line| (last.id.to_string(), line));
         }
 
-        let mut previous = None;
-        if let Some(listed) = catalog.backups().pop() {
-            match catalog::load(bucket, &listed).await {
-                Ok(backup) => previous = Some(backup),
-                Err(BucketError::Missing { .. } | BucketError::Corrupt { .. }) => {}
-                Err(error) => return Err(error.into()),
-            }
-        }
-
-        let order = BackupOrder {
-            bucket,
-            cluster: *cluster,
-            id: next_id(&mut last_id, &catalog)?,
-            previous: previous.as_ref(),
-            reuses_objects: purpose != Purpose::Repair,
-            backup_all_topics: options.backup_all_topics,
-            join_wait: if purpose == Purpose::Routine {
-                JOIN_WAIT
-            } else {
-                STORE_WAIT
-            },
-        };
-        let backup = Box::pin(cut::take(host, &order)).await?;
-
-        if let Some(cleanup) = self.running_cleanup.lock().as_ref() {
-            cleanup.protect(&backup);
-        }
-        catalog::store(bucket, &backup).await?;
-
-        host.confirmed_image().await.ok_or(Interruption::Deposed)?;
-        Ok(backup)
-    }
-
-    async fn run_cleanups(&self, host: &Host<'_>) {
-        let interval = self.destination.options.cleanup_interval;
-        let catalog = self.first_catalog(&self.cleanups, drop).await;
-        let mut pause = time_left(
-            interval,
-            catalog.and_then(|catalog| catalog.cleaned_at()),
-            host.now().wall,
-        );
-
-        loop {
-            self.cleanups.requested_within(pause).await;
-            self.cleanups.start();
-            let outcome = Box::pin(self.clean(host)).await;
-            *self.running_cleanup.lock() = None;
-            *host.service.tiering.cleanup_failure.lock() =
-                outcome.as_ref().err().map(ToString::to_string);
-
-            pause = if outcome.is_ok() {
-                interval
-            } else {
-                interval.min(CLEANUP_RETRY_PAUSE)
-            };
-            match &outcome {
-                Ok(report) if *report == CleanupReport::default() => {}
-                Ok(report) => tracing::info!(
-                    objects = report.deleted_objects,
-                    bytes = report.deleted_bytes,
-                    skipped_partitions = report.skipped_partitions,
-                    why = report.doubts.first().map(String::as_str),
-                    "deleted the unused objects in the bucket"
-                ),
-                Err(error) => {
-                    tracing::warn!(%error, "the clean-up of the bucket failed, and will be retried")
-                }
-            }
-
-            self.cleanups.finish(outcome);
-        }
-    }
-
-    async fn clean(&self, host: &Host<'_>) -> Result<CleanupReport, BackupError> {
-        let Destination {
-            bucket,
-            cluster,
-            options,
-        } = &self.destination;
-        let mut last_id = host.last_id.write().await;
-        let image = host.confirmed_image().await.ok_or(Interruption::Deposed)?;
-        let catalog = Catalog::read(bucket, *cluster).await?;
-
-        let id = next_id(&mut last_id, &catalog)?;
-        let expiry = Expiry {
-            now: host.now().wall,
-            retention: options.backup_retention,
-            is_clock_trusted: !host.service.view.is_clock_doubted(),
-        };
-        let cleanup = Arc::new(Cleanup::begin(host, bucket, catalog, id, &image, expiry).await?);
-        *self.running_cleanup.lock() = Some(Arc::clone(&cleanup));
-        drop(last_id);
-
-        Ok(cleanup.run(host).await?)
+        self.change_summary(service, |summary| {
+            summary.consistent_at_ms = catalog.last_complete().map(|backup| backup.time.0);
+            summary.inheriting = catalog
+                .last_inheriting()
+                .map(|backup| backup.id.to_string());
+            summary.damage = damage;
+        });
+        Ok(())
     }
 
     /// Lists the bucket until that succeeds, or until a run is requested.
-    async fn first_catalog<T: Clone>(
+    pub async fn first_catalog<T: Clone>(
         &self,
         jobs: &Jobs<T>,
         report_error: impl Fn(BucketError),
@@ -305,38 +179,253 @@ impl Controller {
             }
         }
     }
-}
 
-/// Allocates an id above all that this controller has used, including those of uploads that may still arrive.
-fn next_id(last: &mut BackupId, catalog: &Catalog) -> Result<BackupId, BackupError> {
-    let listed = catalog.last_id();
-    if listed.term > last.term {
-        return Err(BackupError::Bucket(format!(
-            "the bucket has objects from a newer controller of this cluster (term {}). If this cluster runs on a \
-             copy of its data directories, create it with `raftline cluster restore` instead",
-            listed.term
-        )));
+    /// Allocates an id above all that this controller has used, including those of uploads that may still arrive.
+    pub fn next_id(last: &mut BackupId, catalog: &Catalog) -> Result<BackupId, BackupError> {
+        let listed = catalog.last_id();
+        if listed.term > last.term {
+            return Err(BackupError::Bucket(format!(
+                "the bucket has objects from a newer controller of this cluster (term {}). If this cluster runs on a \
+                 copy of its data directories, create it with `raftline cluster restore` instead",
+                listed.term
+            )));
+        }
+
+        last.number = last.number.max(listed.number).saturating_add(1);
+        Ok(*last)
     }
 
-    last.number = last.number.max(listed.number).saturating_add(1);
-    Ok(*last)
+    async fn run_adoptions(&self, host: &Host<'_>) {
+        loop {
+            if self.adoptions.requested_within(Duration::MAX).await {
+                let accept_loss = self.adoptions.start();
+                let outcome = Box::pin(host.adopt_bucket(accept_loss)).await;
+
+                if outcome.is_ok() {
+                    *host.service.tiering.cleanup_failure.lock() = None;
+                }
+                self.adoptions.finish(outcome);
+            }
+        }
+    }
+
+    async fn run_backups(&self, host: &Host<'_>) {
+        let service = host.service;
+        self.change_summary(service, |_| {});
+
+        let report_error = |error: BucketError| {
+            self.change_summary(service, |summary| summary.problem = Some(error.to_string()));
+        };
+        let catalog = self.first_catalog(&self.backups, report_error).await;
+        let last = catalog.and_then(|catalog| catalog.backups().pop());
+
+        if self.read_labels(service).await.is_ok() {
+            self.change_summary(service, |summary| summary.problem = None);
+        }
+
+        // The time of the last attempt, and the part of the interval that had passed by then.
+        let age = age_of(last.map(|backup| backup.time), host.now().wall);
+        let mut last_attempt = (host.now().monotonic, age);
+        let mut failure = None;
+
+        loop {
+            self.wait_until_due(host, last_attempt, failure.as_ref())
+                .await;
+
+            let outcome =
+                Box::pin(self.take_backup(host, self.backups.start(), failure.as_ref())).await;
+            failure = outcome.as_ref().err().cloned();
+            last_attempt = (host.now().monotonic, Duration::ZERO);
+
+            self.change_summary(service, |summary| summarise(&outcome, summary));
+            self.backups
+                .finish(outcome.map(|(backup, findings)| description_of(&backup, &findings)));
+        }
+    }
+
+    /// Waits for a request, or for the interval, which may change meanwhile.
+    async fn wait_until_due(
+        &self,
+        host: &Host<'_>,
+        (at, age): (Monotonic, Duration),
+        failure: Option<&BackupError>,
+    ) {
+        loop {
+            let mut pause = SCHEDULE_CHECK_INTERVAL;
+
+            if let Some(mut interval) = host.service.tiering.backup_settings().period() {
+                if failure.is_some() {
+                    interval = interval.min(BACKUP_RETRY_PAUSE);
+                }
+
+                let passed = age.saturating_add(host.now().monotonic.since(at));
+                pause = pause.min(interval.saturating_sub(passed));
+            }
+
+            if pause.is_zero() || self.backups.requested_within(pause).await {
+                return;
+            }
+        }
+    }
+
+    async fn take_backup(
+        &self,
+        host: &Host<'_>,
+        purpose: Purpose,
+        last_failure: Option<&BackupError>,
+    ) -> Result<(Backup, Findings), BackupError> {
+        let Destination {
+            bucket, cluster, ..
+        } = &self.destination;
+        let service = host.service;
+        let is_agreed = host.renew_survey().await == Agreement::Reached;
+        service.verify_bucket().await?;
+
+        let mut last_id = host.last_id.write().await;
+        let image = host.confirmed_image().await.ok_or(Interruption::Deposed)?;
+        let catalog = Catalog::read(bucket, *cluster).await?;
+
+        // A bucket that lists objects may still reject uploads. Find that out before any commit is delayed again.
+        if matches!(last_failure, Some(BackupError::Bucket(_))) {
+            let id = Self::next_id(&mut last_id, &catalog)?;
+            catalog::store_metadata(bucket, *cluster, id, &image, None).await?;
+        }
+
+        let (previous, suspects) = self.last_backup(&catalog).await?;
+        let wait = if purpose == Purpose::Routine {
+            JOIN_WAIT
+        } else {
+            STORE_WAIT
+        };
+        let mut order = BackupOrder {
+            bucket,
+            cluster: *cluster,
+            id: Self::next_id(&mut last_id, &catalog)?,
+            previous: previous.as_ref(),
+            reuses_objects: purpose != Purpose::Repair,
+            backup_all_topics: service.tiering.backup_settings().all_topics,
+            join_wait: wait,
+        };
+
+        // A routine backup looks up only its new objects. The daily clean-up looks up the others.
+        let trusted = if purpose == Purpose::Routine && is_agreed {
+            previous.as_ref()
+        } else {
+            None
+        };
+        let (mut backup, mut findings) = take_inspected(host, &order, trusted, &suspects).await?;
+
+        let mut can_improve = findings.lacks_catalog_objects() && order.reuses_objects;
+        if is_agreed && !findings.losses.is_empty() {
+            can_improve |= replace_lost(host, &image, &findings, wait).await > 0;
+        }
+        if can_improve {
+            order.id = Self::next_id(&mut last_id, &catalog)?;
+            order.reuses_objects = false;
+            (backup, findings) = take_inspected(host, &order, trusted, &findings).await?;
+        }
+
+        if let Some(cleanup) = self.running_cleanup.lock().as_ref() {
+            cleanup.protect(&backup);
+        }
+        catalog::store_marks(bucket, *cluster, (backup.id, backup.time), &findings).await?;
+        catalog::store(bucket, &backup).await?;
+
+        host.confirmed_image().await.ok_or(Interruption::Deposed)?;
+        Ok((backup, findings))
+    }
+
+    /// Returns the last backup, if it is readable, and the findings about it.
+    async fn last_backup(
+        &self,
+        catalog: &Catalog,
+    ) -> Result<(Option<Backup>, Findings), BucketError> {
+        let bucket = &self.destination.bucket;
+        let Some(listed) = catalog.backups().pop() else {
+            return Ok((None, Findings::default()));
+        };
+
+        let backup = match catalog::load(bucket, &listed).await {
+            Ok(backup) => Some(backup),
+            Err(BucketError::Missing { .. } | BucketError::Corrupt { .. }) => None,
+            Err(error) => return Err(error),
+        };
+        Ok((backup, catalog.findings(bucket, listed.id).await?))
+    }
+
+    fn change_summary(&self, service: &Backups, change: impl FnOnce(&mut BackupSummary)) {
+        let mut summary = self.summary.lock();
+        change(&mut summary);
+        service.tiering.report_backups(Some(summary.clone()));
+    }
+}
+
+/// Takes a backup, and looks up its objects in the bucket that gets its description.
+async fn take_inspected(
+    host: &Host<'_>,
+    order: &BackupOrder<'_>,
+    previous: Option<&Backup>,
+    suspects: &Findings,
+) -> Result<(Backup, Findings), BackupError> {
+    let backup = Box::pin(cut::take(host, order)).await?;
+    let inspection = Inspection {
+        bucket: order.bucket,
+        backup: &backup,
+        previous,
+        suspects,
+    };
+
+    let (findings, _) = Box::pin(inspection.run()).await?;
+    Ok((backup, findings))
+}
+
+/// Has the leaders of the damaged partitions upload their missing objects again. Returns the number of those objects.
+async fn replace_lost(
+    host: &Host<'_>,
+    image: &MetadataImage,
+    findings: &Findings,
+    wait: Duration,
+) -> u64 {
+    let mut partitions = host.service.uploaded_partitions(image);
+    partitions.retain(|folder, _| findings.losses.contains_key(folder));
+
+    let groups = partitions.into_values().collect();
+    let report = host
+        .replace_missing(groups, host.service.clock.after(wait))
+        .await;
+    report.replacements.objects
 }
 
 /// Returns the rest of an interval. A start far in the future comes from a wrong clock, and postpones nothing.
-fn time_left(interval: Duration, start: Option<Timestamp>, now: Timestamp) -> Duration {
-    start.map_or(Duration::ZERO, |start| {
-        interval.saturating_sub(Duration::from_millis(now.0.abs_diff(start.0)))
+pub(super) fn time_left(interval: Duration, start: Option<Timestamp>, now: Timestamp) -> Duration {
+    interval.saturating_sub(age_of(start, now))
+}
+
+fn age_of(start: Option<Timestamp>, now: Timestamp) -> Duration {
+    start.map_or(Duration::MAX, |start| {
+        Duration::from_millis(now.0.abs_diff(start.0))
     })
 }
 
 /// Updates the summary, and logs when a problem begins or ends.
-fn summarise(outcome: &Result<Backup, BackupError>, summary: &mut BackupSummary) {
+fn summarise(outcome: &Result<(Backup, Findings), BackupError>, summary: &mut BackupSummary) {
     let problem = match outcome {
-        Ok(backup) if backup.is_consistent() => {
-            summary.consistent_at_ms = Some(backup.time.0);
-            None
+        Ok((backup, findings)) => {
+            let damage = findings
+                .describe(|id| backup.name_of(id))
+                .into_iter()
+                .next();
+            summary.damage = damage.clone().map(|line| (backup.id.to_string(), line));
+            if !findings.inheriting.is_empty() {
+                summary.inheriting = Some(backup.id.to_string());
+            }
+
+            let problem = backup.inconsistencies.first().cloned().or(damage);
+            if problem.is_none() {
+                summary.consistent_at_ms = Some(backup.time.0);
+            }
+            problem
         }
-        Ok(backup) => backup.inconsistencies.first().cloned(),
         Err(error) => Some(error.to_string()),
     };
 

@@ -27,13 +27,17 @@ impl Backups {
     }
 
     async fn before_deletion(&self, name: &str, deadline: Option<Monotonic>) {
-        let Ok(destination) = self.destination() else {
+        if self.destination().is_err() {
             return;
-        };
+        }
         let Some(topic) = self.cluster.topic(name) else {
             return;
         };
-        let uploads = topic_uploads(name, &topic.configs, destination.options.backup_all_topics);
+        let uploads = topic_uploads(
+            name,
+            &topic.configs,
+            self.tiering.backup_settings().all_topics,
+        );
         if uploads.exclusion.is_some() || is_internal(name) {
             return;
         }

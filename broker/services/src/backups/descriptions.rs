@@ -8,6 +8,8 @@ use raftline_proto::backup_api as api;
 use raftline_proto::ids::NodeId;
 use raftline_shard::image::TopicImage;
 use raftline_shard::topic_configs::tiers::topic_uploads;
+use raftline_tiering::backup::catalog::Catalog;
+use raftline_tiering::backup::inspection::Findings;
 use raftline_tiering::backup::{self, Backup, BackupId, TopicBackup};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,11 +24,15 @@ impl Backups {
             let Destination {
                 bucket, cluster, ..
             } = self.destination()?;
-            let listed = backup::list_backups(&bucket, cluster).await?;
-            let backups = listed.iter().map(|backup| api::BackupListing {
-                id: backup.id.to_string(),
-                time_ms: backup.time.0,
-                consistent: backup.is_consistent,
+            let catalog = Catalog::read(&bucket, cluster).await?;
+            let backups = catalog.backups().into_iter().map(|backup| {
+                let damaged = catalog.is_damaged(backup.id);
+                api::BackupListing {
+                    id: backup.id.to_string(),
+                    time_ms: backup.time.0,
+                    consistent: backup.is_consistent && !damaged,
+                    damaged,
+                }
             });
 
             Ok(api::ListBackupsResponse {
@@ -44,7 +50,8 @@ impl Backups {
             let Destination {
                 bucket, cluster, ..
             } = self.destination()?;
-            let mut listed = backup::list_backups(&bucket, cluster).await?;
+            let catalog = Catalog::read(&bucket, cluster).await?;
+            let mut listed = catalog.backups();
             let id = BackupId::parse(&request.id);
             listed.retain(|backup| request.id.is_empty() || Some(backup.id) == id);
 
@@ -56,10 +63,11 @@ impl Backups {
             };
 
             let backup = backup::load(&bucket, found).await?;
+            let findings = catalog.findings(&bucket, backup.id).await?;
             let description = if request.with_partitions {
-                describe_with(&backup, partitions_of)
+                describe_with(&backup, &findings, partitions_of)
             } else {
-                description_of(&backup)
+                description_of(&backup, &findings)
             };
             Ok(api::DescribeBackupResponse {
                 backup: Some(description),
@@ -74,7 +82,8 @@ impl Backups {
         request: api::DescribeBucketRequest,
     ) -> BoxFuture<'_, Result<api::DescribeBucketResponse, BackupError>> {
         Box::pin(async move {
-            let backup_all_topics = self.destination()?.options.backup_all_topics;
+            self.destination()?;
+            let backup_all_topics = self.tiering.backup_settings().all_topics;
             let selected = self.select_topics(&request.topic)?;
             let mut statuses = self.upload_statuses(&selected).await;
 
@@ -161,12 +170,13 @@ impl Backups {
 }
 
 /// Describes a backup without its partitions.
-pub(super) fn description_of(backup: &Backup) -> api::BackupDescription {
-    describe_with(backup, |_| Vec::new())
+pub(super) fn description_of(backup: &Backup, findings: &Findings) -> api::BackupDescription {
+    describe_with(backup, findings, |_| Vec::new())
 }
 
 fn describe_with(
     backup: &Backup,
+    findings: &Findings,
     partitions: fn(&TopicBackup) -> Vec<api::BackupPartition>,
 ) -> api::BackupDescription {
     let mut topics: Vec<_> = backup
@@ -187,11 +197,14 @@ fn describe_with(
         .collect();
     topics.sort_by(|left, right| left.name.cmp(&right.name));
 
+    let mut inconsistencies = backup.inconsistencies.clone();
+    inconsistencies.extend(findings.describe(|id| backup.name_of(id)));
+
     api::BackupDescription {
         id: backup.id.to_string(),
         time_ms: backup.time.0,
-        consistent: backup.is_consistent(),
-        inconsistencies: backup.inconsistencies.clone(),
+        consistent: inconsistencies.is_empty(),
+        inconsistencies,
         cluster_id: backup.cluster.to_string(),
         commit_delay_us: u64::try_from(backup.commit_delay.as_micros()).unwrap_or(u64::MAX),
         topics,

@@ -1,5 +1,6 @@
 //! Connects the steps of backups and clean-ups to the cluster.
 
+use super::survey::Survey;
 use super::{BackupError, Backups};
 use crate::inquiry::backups::{BackupInquiry, Packed, StepAnswer};
 use futures_util::future::join_all;
@@ -20,7 +21,8 @@ pub(super) struct Host<'a> {
     pub service: &'a Backups,
     /// The last allocated id. It is locked during a backup, and while a clean-up begins.
     pub last_id: RwLock<BackupId>,
-    term: Term,
+    pub survey: Arc<Survey>,
+    pub term: Term,
 }
 
 impl<'a> Host<'a> {
@@ -28,6 +30,7 @@ impl<'a> Host<'a> {
         Self {
             service,
             last_id: RwLock::new(BackupId { term, number: 0 }),
+            survey: Arc::default(),
             term,
         }
     }

@@ -7,22 +7,22 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-/// The runs of one kind of job, during one term of the controller.
-pub(super) struct Jobs<T> {
-    /// The random start of this term's tickets.
+/// The runs of one kind of job, whose outcome is a `T`. Requests that share a run get the highest of their `P`.
+pub(super) struct Jobs<T, P = Purpose> {
+    /// The random start of the tickets.
     prefix: String,
-    runs: watch::Sender<Runs<T>>,
+    runs: watch::Sender<Runs<T, P>>,
 }
 
-struct Runs<T> {
+struct Runs<T, P> {
     started: u64,
     finished: u64,
     /// The purpose of the next run, if one is requested.
-    requested: Option<Purpose>,
+    requested: Option<P>,
     last: Option<Result<T, BackupError>>,
 }
 
-impl<T: Clone> Jobs<T> {
+impl<T: Clone, P: Copy + Ord + Default> Jobs<T, P> {
     pub fn new() -> Self {
         Self {
             prefix: format!("{:016x}-", rand::random::<u64>()),
@@ -37,11 +37,7 @@ impl<T: Clone> Jobs<T> {
 
     /// Waits briefly for the ticket's run, or a later one. An unknown ticket requests the next run, because a running
     /// one may have missed the caller's writes. Returns the ticket for the next call, and the result if there is one.
-    pub async fn poll(
-        &self,
-        ticket: &str,
-        purpose: Purpose,
-    ) -> Result<(String, Option<T>), BackupError> {
+    pub async fn poll(&self, ticket: &str, purpose: P) -> Result<(String, Option<T>), BackupError> {
         let run = self.run_for(ticket, purpose);
         self.wait(POLL_WAIT, |runs| runs.finished >= run).await;
 
@@ -50,13 +46,18 @@ impl<T: Clone> Jobs<T> {
         Ok((format!("{}{run}", self.prefix), outcome.transpose()?))
     }
 
+    /// Requests the next run, without waiting for it.
+    pub fn request(&self, purpose: P) {
+        self.run_for("", purpose);
+    }
+
     /// Waits for a request, or for `pause`. Returns whether a run is requested.
     pub async fn requested_within(&self, pause: Duration) -> bool {
         self.wait(pause, |runs| runs.requested.is_some()).await
     }
 
     /// Starts a run, which serves all requests so far.
-    pub fn start(&self) -> Purpose {
+    pub fn start(&self) -> P {
         let mut purpose = None;
         self.runs.send_modify(|runs| {
             runs.started += 1;
@@ -73,7 +74,7 @@ impl<T: Clone> Jobs<T> {
         });
     }
 
-    fn run_for(&self, ticket: &str, purpose: Purpose) -> u64 {
+    fn run_for(&self, ticket: &str, purpose: P) -> u64 {
         let known = ticket
             .strip_prefix(&self.prefix)
             .and_then(|run| run.parse().ok());
@@ -91,7 +92,7 @@ impl<T: Clone> Jobs<T> {
         run
     }
 
-    async fn wait(&self, at_most: Duration, is_reached: impl FnMut(&Runs<T>) -> bool) -> bool {
+    async fn wait(&self, at_most: Duration, is_reached: impl FnMut(&Runs<T, P>) -> bool) -> bool {
         let mut runs = self.runs.subscribe();
         timeout(at_most, runs.wait_for(is_reached)).await.is_ok()
     }
@@ -103,7 +104,7 @@ mod tests {
 
     #[tokio::test]
     async fn requests_share_the_next_run_but_never_a_running_one() {
-        let jobs = Jobs::new();
+        let jobs: Jobs<&str> = Jobs::new();
         jobs.start();
         assert_eq!(jobs.run_for("", Purpose::Request), 2);
         assert_eq!(jobs.run_for("another-controller-1", Purpose::Routine), 2);

@@ -32,9 +32,6 @@ pub(super) const DELETION_BACKOFF: Duration = Duration::from_secs(30);
 /// The time for which a verification waits for a repair, which then continues in the background.
 pub(super) const REPAIR_WAIT: Duration = Duration::from_secs(7);
 
-/// The stored manifests that are verified at once.
-pub(super) const MANIFESTS_AT_ONCE: usize = 16;
-
 /// The longest pause after a failed backup.
 pub(super) const BACKUP_RETRY_PAUSE: Duration = Duration::from_secs(300);
 
@@ -43,3 +40,28 @@ pub(super) const CLEANUP_RETRY_PAUSE: Duration = Duration::from_secs(3600);
 
 /// The pause before a new controller lists an unavailable bucket again.
 pub(super) const LISTING_RETRY_PAUSE: Duration = Duration::from_secs(5);
+
+/// The pause between two surveys of the brokers.
+pub(super) const SURVEY_INTERVAL: Duration = Duration::from_secs(2);
+
+/// The pause between surveys while a new cluster's brokers are still starting, and the time for which it applies.
+pub(super) const EARLY_SURVEY_INTERVAL: Duration = Duration::from_millis(200);
+pub(super) const UNDECIDED_TIME_MAX: Duration = Duration::from_secs(30);
+
+/// The time after which a survey does without the brokers whose buckets do not respond.
+pub(super) const SURVEY_WAIT: Duration = Duration::from_secs(5);
+
+/// The longest time between two looks of every broker into its bucket.
+pub(super) const SEARCH_INTERVAL: Duration = Duration::from_secs(3600);
+
+/// The pause before the controller lists all objects again, after it has refused to adopt a bucket.
+pub(super) const ADOPTION_RETRY_PAUSE: Duration = Duration::from_secs(60);
+
+/// The interval at which a waiting controller looks for a changed backup interval.
+pub(super) const SCHEDULE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The longest interval or retention of backups, as for the brokers' options.
+pub(super) const SETTING_MS_MAX: u64 = 36_500 * 86_400_000;
+
+/// The damaged objects of the last backup that a verification lists.
+pub(super) const DAMAGED_OBJECTS_MAX: usize = 1000;

@@ -78,10 +78,31 @@ impl Backups {
                 let response = self.own_controller()?.poll_cleanup(&ticket).await?;
                 success(Packed::of_message(&response))
             }
+            BackupInquiry::Adopt {
+                ticket,
+                accept_loss,
+            } => {
+                let response = self
+                    .own_controller()?
+                    .poll_adoption(&ticket, accept_loss)
+                    .await?;
+                success(Packed::of_message(&response))
+            }
+            BackupInquiry::Configure(request) => {
+                let request = request.message().ok_or(InquiryError::Unsupported)?;
+                let controller = self.own_controller()?;
+                let response = Box::pin(self.store_settings(&controller.survey, &request)).await?;
+                success(Packed::of_message(&response))
+            }
+            BackupInquiry::MarksChanged => {
+                Box::pin(self.own_controller()?.read_labels(self)).await?;
+                success(())
+            }
             BackupInquiry::Step {
                 step: Step::Store, ..
             }
             | BackupInquiry::Statuses(_)
+            | BackupInquiry::ReplaceMissing { .. }
                 if self.tiering.bucket().is_none() =>
             {
                 return Err(self.no_bucket());
@@ -106,6 +127,11 @@ impl Backups {
                     .collect();
                 success(statuses)
             }
+            BackupInquiry::ReplaceMissing { attempt, group } => success(
+                self.tiering
+                    .replace_missing(GroupId(group), attempt)
+                    .await?,
+            ),
             BackupInquiry::Verify(request) => {
                 let request = request.message().ok_or(InquiryError::Unsupported)?;
                 success(Packed::of_message(

@@ -1,35 +1,41 @@
-//! Verifies the last backup and the partitions' objects, for about a second per call.
+//! Verifies the backups and the partitions' objects, for about a second per call.
 
-use super::limits::{MANIFESTS_AT_ONCE, POLL_WAIT, REPAIR_WAIT};
+use super::limits::{DAMAGED_OBJECTS_MAX, POLL_WAIT, REPAIR_WAIT};
 use super::{BackupError, Backups, Destination};
 use crate::inquiry::InquiryError;
 use crate::inquiry::backups::{BackupInquiry, Packed, Purpose};
-use futures_util::future::join_all;
+use crate::tiering::warnings;
 use raftline_proto::backup_api::damaged_object::Damage as ApiDamage;
 use raftline_proto::backup_api::{
-    DamagedObject, VerifyBucketRequest, VerifyBucketResponse, VerifyCursor,
+    AdoptBucketResponse, DamagedObject, VerifyBucketRequest, VerifyBucketResponse, VerifyCursor,
 };
-use raftline_proto::ids::{GroupId, Offset, PartitionIndex};
-use raftline_proto::manifest::Chunk;
+use raftline_proto::ids::{GroupId, Offset, PartitionIndex, TopicId};
+use raftline_proto::manifest::ObjectKind;
 use raftline_shard::types::{TierAction, TierStatus};
 use raftline_tiering::archiver::{UploadError, next_offset};
+use raftline_tiering::backup::catalog::Catalog;
+use raftline_tiering::backup::inspection::{CatalogReport, Findings};
 use raftline_tiering::backup::verification::{CheckedBlock, Damage, check_block};
-use raftline_tiering::backup::{self, Backup};
-use raftline_tiering::bucket::BucketError;
-use raftline_tiering::folder::{ChunkSource, Folder};
+use raftline_tiering::folder::Folder;
+use raftline_tiering::inventory::Loss;
 use raftline_tiering::limits::READ_BYTES;
 use raftline_tiering::reader::RemoteLog;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::time::timeout;
 
 impl Backups {
-    /// Continues a verification with the last backup, or with one partition.
+    /// Continues a verification with the backups, or with one partition.
     pub(super) async fn verify_next(
         &self,
         request: VerifyBucketRequest,
     ) -> Result<VerifyBucketResponse, BackupError> {
-        let destination = self.destination()?;
+        self.destination()?;
         let topics = self.select_topics(&request.topic)?;
+        if request.repair && request.cursor.is_none() {
+            Box::pin(self.adopt_emptied_bucket()).await?;
+        }
+
         let cursor = request.cursor.clone().unwrap_or_default();
 
         let mut places = Vec::new();
@@ -47,7 +53,7 @@ impl Backups {
         };
 
         if request.topic.is_empty() && cursor.topic.is_empty() {
-            response = self.verify_backup(&destination, cursor.offset).await?;
+            response = self.verify_backups(&cursor).await?;
             if request.repair && !response.damaged.is_empty() {
                 self.replace_backup(&mut response.damaged).await;
             }
@@ -101,14 +107,11 @@ impl Backups {
         let mut response = VerifyBucketResponse::default();
 
         while cursor.offset < cursor.end_offset && self.clock.monotonic() < deadline {
-            let mut checked = self
-                .check_next(group, folder, Offset(cursor.offset))
-                .await?;
+            let from = Offset(cursor.offset);
+            let mut checked = self.check_next(group, folder, from).await?;
             if checked.is_some_and(|block| block.damage.is_some()) {
                 // The object may have been replaced, or the replica compacted, during the first check.
-                checked = self
-                    .check_next(group, folder, Offset(cursor.offset))
-                    .await?;
+                checked = self.check_next(group, folder, from).await?;
             }
 
             cursor.offset = checked.map_or(cursor.end_offset, |block| block.next.0);
@@ -128,9 +131,8 @@ impl Backups {
                 if request.repair {
                     self.replace_object(group, &mut object).await;
                 }
-                if !object.repaired {
-                    self.tiering.report_damage(group, Some(object.key.clone()));
-                }
+
+                Box::pin(self.record_damage((group, folder), from, &block, &object)).await;
                 response.damaged.push(object);
             }
         }
@@ -138,6 +140,53 @@ impl Backups {
         response.done = cursor.offset >= cursor.end_offset;
         response.cursor = Some(cursor);
         Ok(response)
+    }
+
+    /// Lets health and the labels of backups show a damaged object. The verification reports it even if that fails.
+    async fn record_damage(
+        &self,
+        (group, folder): (GroupId, Folder),
+        from: Offset,
+        block: &CheckedBlock,
+        object: &DamagedObject,
+    ) {
+        if !object.repaired {
+            let remaining = warnings::DamagedObject {
+                key: object.key.clone(),
+                offsets: block.row.from..block.row.up_to,
+                is_missing: block.damage == Some(Damage::Missing),
+            };
+            self.tiering.report_damage(group, Some(remaining));
+        }
+
+        if block.damage != Some(Damage::Different) {
+            let (chunk, up_to) = block.last_read;
+            let loss = Loss {
+                offsets: from.max(block.row.from)..up_to,
+                chunk,
+                is_corrupt: block.damage == Some(Damage::Corrupt),
+            };
+            let _ = self.mark_last_backup(folder, loss).await;
+        }
+    }
+
+    /// Gives the bucket a marker again if it was emptied while the brokers ran. Its URL is then known to be right.
+    async fn adopt_emptied_bucket(&self) -> Result<(), BackupError> {
+        let guard = self.tiering.guard().ok_or_else(|| self.no_bucket())?;
+        let mut response = AdoptBucketResponse {
+            done: !guard.is_emptied().await?,
+            ..<_>::default()
+        };
+
+        while !response.done {
+            let inquiry = BackupInquiry::Adopt {
+                ticket: response.ticket,
+                accept_loss: true,
+            };
+            response = self.ask_controller(inquiry).await?;
+        }
+
+        Ok(())
     }
 
     fn locate(&self, cursor: &VerifyCursor) -> Option<(GroupId, Folder)> {
@@ -199,114 +248,111 @@ impl Backups {
         }
     }
 
+    /// Takes a new backup, which has replacements for the missing objects whose records a replica still has.
     async fn replace_backup(&self, objects: &mut [DamagedObject]) {
-        let outcome = timeout(REPAIR_WAIT, self.create_and_wait(Purpose::Repair)).await;
+        let outcome = timeout(REPAIR_WAIT, Box::pin(self.new_backups_losses())).await;
 
         for object in objects {
             match &outcome {
-                Ok(Ok(())) => object.repaired = true,
+                Ok(Ok(lost)) if lost.contains(&object.key) => {
+                    object.repair_error = UploadError::Removed.to_string()
+                }
+                Ok(Ok(_)) => object.repaired = true,
                 Ok(Err(error)) => object.repair_error = error.to_string(),
                 Err(_) => object.repair_error = UNFINISHED.to_owned(),
             }
         }
     }
 
-    /// Verifies the last backup's own objects, apart from the first `checked` manifests. Later backups may share them.
-    async fn verify_backup(
+    /// Takes a backup that shares no manifest, and returns the keys of its damaged objects.
+    async fn new_backups_losses(&self) -> Result<Vec<String>, BackupError> {
+        self.create_and_wait(Purpose::Repair).await?;
+
+        let Destination {
+            bucket, cluster, ..
+        } = self.destination()?;
+        let catalog = Catalog::read(&bucket, cluster).await?;
+        let Some(last) = catalog.backups().pop() else {
+            return Ok(Vec::new());
+        };
+
+        let findings = catalog.findings(&bucket, last.id).await?;
+        let objects = damaged_objects(&findings, &BTreeMap::new());
+        Ok(objects.into_iter().map(|object| object.key).collect())
+    }
+
+    /// Requests an inspection of all backups, or waits briefly for the one that the cursor names.
+    async fn verify_backups(
         &self,
-        destination: &Destination,
-        mut checked: u64,
+        cursor: &VerifyCursor,
     ) -> Result<VerifyBucketResponse, BackupError> {
-        let bucket = &destination.bucket;
-        let source = self.tiering.chunks().ok_or_else(|| self.no_bucket())?;
-        let mut response = VerifyBucketResponse {
-            done: true,
-            ..<_>::default()
-        };
+        // Released clients return only the cursor's known fields, so its numbers hold the ticket.
+        let ticket = format!("{:016x}-{}", cursor.end_offset, cursor.offset);
+        let (ticket, report) = self.inspections.poll(&ticket, Purpose::Request).await?;
 
-        let Some(listed) = backup::list_backups(bucket, destination.cluster)
-            .await?
-            .pop()
-        else {
-            return Ok(response);
-        };
-        let backup = match backup::load(bucket, &listed).await {
-            Ok(backup) => backup,
-            Err(error) => {
-                count_object(&mut response, Some(error))?;
-                return Ok(response);
-            }
-        };
-
-        if checked == 0 {
-            count_object(&mut response, None)?;
-            count_object(
-                &mut response,
-                backup::load_metadata(bucket, &backup).await.err(),
-            )?;
-        }
-
-        let manifests = manifests_of(&backup);
-        let first = usize::try_from(checked)
-            .unwrap_or(usize::MAX)
-            .min(manifests.len());
-        let deadline = self.clock.after(POLL_WAIT);
-
-        for some in manifests[first..].chunks(MANIFESTS_AT_ONCE) {
-            let mut reads = Vec::new();
-            for &(folder, chunk) in some {
-                let source = &source;
-                reads.push(async move { source.chunk(folder, chunk).await.err() });
-            }
-
-            for error in join_all(reads).await {
-                count_object(&mut response, error)?;
-                checked += 1;
-            }
-
-            if self.clock.monotonic() >= deadline {
-                response.done = false;
-                response.cursor = Some(VerifyCursor {
-                    offset: checked,
-                    ..<_>::default()
-                });
-                break;
-            }
-        }
-
-        Ok(response)
-    }
-}
-
-fn manifests_of(backup: &Backup) -> Vec<(Folder, Chunk)> {
-    let mut manifests = Vec::new();
-    for (id, topic) in &backup.topics {
-        for (index, part) in (0..).zip(&topic.partitions) {
-            let folder = Folder {
-                topic: *id,
-                partition: PartitionIndex(index),
+        let Some(report) = report else {
+            let (prefix, run) = ticket.split_once('-').unwrap_or_default();
+            let cursor = VerifyCursor {
+                offset: run.parse().unwrap_or_default(),
+                end_offset: u64::from_str_radix(prefix, 16).unwrap_or_default(),
+                ..<_>::default()
             };
-            manifests.extend(part.manifest.map(|chunk| (folder, chunk)));
+            return Ok(VerifyBucketResponse {
+                cursor: Some(cursor),
+                ..<_>::default()
+            });
+        };
+
+        Ok(response_of(&report))
+    }
+}
+
+fn response_of(report: &CatalogReport) -> VerifyBucketResponse {
+    let mut response = VerifyBucketResponse {
+        done: true,
+        objects: report.objects,
+        ..<_>::default()
+    };
+
+    if let Some((last, findings, names)) = &report.last {
+        let earlier = report.damaged.iter().filter(|backup| backup.id != last.id);
+        response.damaged_backups = earlier.map(|backup| backup.id.to_string()).collect();
+        response.damaged = damaged_objects(findings, names);
+    }
+
+    response
+}
+
+/// Lists the first damaged object of each loss. Only objects of records get a topic.
+fn damaged_objects(findings: &Findings, names: &BTreeMap<TopicId, String>) -> Vec<DamagedObject> {
+    let kind = |is_corrupt| {
+        if is_corrupt {
+            Damage::Corrupt
+        } else {
+            Damage::Missing
+        }
+    };
+    let mut objects = Vec::new();
+
+    if let Some(object) = &findings.unreadable {
+        objects.push(damaged(object.key.clone(), kind(object.is_corrupt)));
+    }
+
+    for (folder, losses) in &findings.losses {
+        for loss in losses {
+            let mut object = damaged(folder.key_of(loss.chunk.object), kind(loss.is_corrupt));
+            if loss.chunk.object.kind != ObjectKind::Manifest {
+                object.topic = names.get(&folder.topic).cloned().unwrap_or_default();
+                object.partition = folder.partition.0;
+                object.start_offset = loss.offsets.start.0;
+                object.end_offset = loss.offsets.end.0;
+            }
+            objects.push(object);
         }
     }
 
-    manifests
-}
-
-/// Adds the outcome of reading an object. Returns an error that says nothing about the object.
-fn count_object(
-    response: &mut VerifyBucketResponse,
-    error: Option<BucketError>,
-) -> Result<(), BucketError> {
-    match error {
-        None => {}
-        Some(BucketError::Missing { key }) => response.damaged.push(damaged(key, Damage::Missing)),
-        Some(BucketError::Corrupt { key }) => response.damaged.push(damaged(key, Damage::Corrupt)),
-        Some(error) => return Err(error),
-    }
-
-    response.objects += 1;
-    Ok(())
+    objects.truncate(DAMAGED_OBJECTS_MAX);
+    objects
 }
 
 fn damaged(key: String, damage: Damage) -> DamagedObject {

@@ -29,6 +29,14 @@ pub enum BackupInquiry {
     Statuses(Vec<u64>),
     /// Asks a leader to verify one partition, given a packed `VerifyBucketRequest`. The answer is the packed response.
     Verify(Packed),
+    /// Asks a leader to upload a partition's missing objects again. The answer is [`Replacements`], or null until then.
+    ReplaceMissing { attempt: u64, group: u64 },
+    /// Tells the controller that the marks of backups have changed. The answer is null.
+    MarksChanged,
+    /// Asks the controller to store settings, given a packed `ConfigureBackupsRequest`. The answer is the packed response.
+    Configure(Packed),
+    /// Asks the controller to adopt the brokers' bucket. The answer is a packed `AdoptBucketResponse`.
+    Adopt { ticket: String, accept_loss: bool },
 }
 
 /// The reason for a backup. Requests that share a backup get the last of their purposes in this order.
@@ -41,6 +49,14 @@ pub enum Purpose {
     Request,
     /// The same, but shares no manifest or snapshot with the previous backup.
     Repair,
+}
+
+/// The outcome of uploading missing objects again.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Replacements {
+    pub objects: u64,
+    /// The first few ranges of records that no replica has any more, for people.
+    pub losses: Vec<String>,
 }
 
 /// The serialised form of an [`Answer`].

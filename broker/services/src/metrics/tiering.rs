@@ -1,4 +1,5 @@
-//! Reads the state of uploads, downloads and backups. A broker without a bucket has none of these series.
+//! Reads the state of uploads, downloads and backups. A broker without a bucket has none of these series, except
+//! those of backups while it is the controller of a cluster that needs them.
 
 use super::Metrics;
 use super::collector::SampleSet;
@@ -6,6 +7,8 @@ use crate::tiering::status::UploadStatus;
 
 impl Metrics {
     pub(super) fn gather_tiering(&self, found: &mut SampleSet) {
+        self.gather_backups(found);
+
         let tiering = &self.sources.tiering;
         let Some(store) = &tiering.store else { return };
 
@@ -54,16 +57,20 @@ impl Metrics {
             "raftline_upload_overdue_seconds",
             max(|status| status.overdue_ms) / 1000,
         );
+    }
 
-        if let Some(summary) = tiering.backup_summary() {
+    fn gather_backups(&self, found: &mut SampleSet) {
+        let tiering = &self.sources.tiering;
+        let summary = tiering.backup_summary();
+
+        if let Some(summary) = &summary {
             found.set(
                 "raftline_backup_age_seconds",
                 summary.age_ms(self.clock.now().wall.0) / 1000,
             );
         }
-        if let Some(interval) = tiering
-            .options()
-            .and_then(|options| options.backup_interval)
+        if (summary.is_some() || tiering.store.is_some())
+            && let Some(interval) = tiering.backup_settings().period()
         {
             found.set(
                 "raftline_backup_interval_seconds",

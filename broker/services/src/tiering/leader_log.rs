@@ -15,6 +15,7 @@ use raftline_shard::types::{
 };
 use raftline_storage::pages_lost;
 use raftline_tiering::archiver::LeaderLog;
+use raftline_tiering::bucket::BucketError;
 use raftline_tiering::limits::{BLOCK_BYTES, READ_BYTES};
 use std::sync::Arc;
 use tokio::sync::OwnedSemaphorePermit;
@@ -136,6 +137,10 @@ impl LeaderLog for BudgetedLog {
             work()
         };
         tokio::task::spawn_blocking(job).await.ok()
+    }
+
+    async fn confirm_bucket(&self) -> Result<bool, BucketError> {
+        self.store.guard.confirm().await
     }
 
     fn now(&self) -> Now {

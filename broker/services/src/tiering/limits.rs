@@ -73,3 +73,19 @@ pub(super) const BACKUP_AGE_TOLERATED: Duration = Duration::from_secs(60);
 
 /// The uploads whose records are decompressed at once. Each holds a thread and one decompressed record.
 pub(super) const UPLOAD_SCANS_MAX: usize = 2;
+
+/// How long writes wait for the controller to adopt a bucket, and the pause between their checks.
+pub(super) const IDENTITY_WAIT: Duration = Duration::from_secs(10);
+pub(super) const IDENTITY_POLL_PAUSE: Duration = Duration::from_millis(20);
+
+/// How long an answer to the controller waits for a listing of the bucket.
+pub(super) const SEARCH_WAIT: Duration = Duration::from_millis(500);
+
+/// The pause before a broker looks again into a bucket that it cannot use.
+pub(super) const SEARCH_RETRY_PAUSE: Duration = Duration::from_secs(5);
+
+/// How long a request waits for missing objects to be uploaded again, which then continues in the background.
+pub(super) const REPLACEMENT_WAIT: Duration = Duration::from_secs(1);
+
+/// The lost ranges of one partition that are named.
+pub(super) const LOSSES_NAMED_MAX: usize = 5;

@@ -43,6 +43,12 @@ pub struct BackupSummary {
     pub consistent_at_ms: Option<i64>,
     /// The reason why the last attempt failed or is not consistent.
     pub problem: Option<String>,
+    /// The id of the last backup and its first damage, if it is damaged.
+    #[serde(default)]
+    pub damage: Option<(String, String)>,
+    /// The id of the last backup that needs objects of the cluster from which this one was restored.
+    #[serde(default)]
+    pub inheriting: Option<String>,
 }
 
 impl BackupSummary {

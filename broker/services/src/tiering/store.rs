@@ -2,10 +2,12 @@
 
 use super::budget::{MemoryBudget, ReservedBytes};
 use super::cache::{ChunkCache, out_of_memory};
+use super::guard::GuardedBucket;
 use super::limits::{
     DOWNLOAD_WAIT, LOG_INTERVAL, QUERIES_MAX, SMALL_CHUNK_BYTES, UPLOAD_SCANS_MAX,
 };
 use super::metered_bucket::{MeteredBucket, Meters, RecentFailure};
+use super::standing::Standing;
 use bytes::Bytes;
 use raftline_common::log_limit::LogLimit;
 use raftline_config::BucketOptions;
@@ -22,6 +24,8 @@ pub(crate) struct Store {
     pub(super) options: BucketOptions,
     /// The bucket for all but the caches.
     pub(super) bucket: Arc<dyn Bucket>,
+    /// The same object as `bucket`.
+    pub(super) guard: Arc<GuardedBucket>,
     pub(crate) meters: Arc<Meters>,
     pub(super) blocks: Arc<ChunkCache>,
     /// A separate cache, because a reader needs footers while it holds a block.
@@ -42,14 +46,24 @@ pub(crate) struct Store {
 pub struct BudgetedChunks(pub(super) Arc<Store>);
 
 impl Store {
-    pub(super) fn new(options: BucketOptions, bucket: Arc<dyn Bucket>) -> Self {
+    pub(super) fn new(
+        options: BucketOptions,
+        bucket: Arc<dyn Bucket>,
+        standing: &Arc<Standing>,
+    ) -> Self {
         let meters = Arc::new(Meters::default());
         let for_readers = MeteredBucket::wrap(&bucket, &meters);
+        let guard = Arc::new(GuardedBucket::new(
+            MeteredBucket::wrap(&bucket, &meters),
+            &options,
+            standing,
+        ));
         let part = options.memory_bytes / 32;
 
         Self {
             options,
-            bucket: MeteredBucket::wrap(&bucket, &meters),
+            bucket: guard.clone(),
+            guard,
             meters,
             blocks: ChunkCache::new(Arc::clone(&for_readers), 14 * part),
             small_chunks: ChunkCache::new(for_readers, part),

@@ -9,7 +9,6 @@ use super::limits::RECONCILE_INTERVAL;
 use super::store::Store;
 use super::uploader::{UploadSettings, Uploader};
 use futures_util::FutureExt as _;
-use raftline_config::BucketOptions;
 use raftline_proto::ids::{ClusterId, GroupId, Index, PartitionIndex, Term};
 use raftline_shard::image::TopicImage;
 use raftline_shard::limits::{ROW_TIMES_LEVEL, TIERING_LEVEL};
@@ -40,6 +39,8 @@ impl Tiering {
     /// Starts the uploads, if this broker has a bucket.
     pub(crate) fn spawn_tasks(self: &Arc<Self>, tasks: &mut JoinSet<()>) {
         if let Some(store) = self.store.clone() {
+            tasks.spawn(Arc::clone(&store.guard).run_searches().boxed());
+
             let supervisor = Supervisor {
                 tiering: Arc::clone(self),
                 store,
@@ -55,7 +56,7 @@ impl Supervisor {
     async fn run(mut self) {
         let view = Arc::clone(&self.tiering.view);
         let mut changes = view.changes();
-        let mut applied = Index::ZERO;
+        let mut basis = (Index::ZERO, false);
         let mut topics = Vec::new();
 
         // Outdated configs could make an uploader discard remote records.
@@ -66,15 +67,16 @@ impl Supervisor {
             if let Some((cluster, _)) = &image.cluster
                 && image.feature_level >= TIERING_LEVEL
             {
-                if applied != image.applied {
-                    applied = image.applied;
+                let all_topics = self.tiering.backup_settings().all_topics;
+                if basis != (image.applied, all_topics) {
+                    basis = (image.applied, all_topics);
                     topics = image
                         .topics
                         .iter()
                         .map(|topic| {
                             (
                                 Arc::clone(topic),
-                                settings_of(topic, &self.store.options, image.feature_level),
+                                settings_of(topic, all_topics, image.feature_level),
                             )
                         })
                         .collect();
@@ -174,9 +176,9 @@ impl Drop for Assignment {
     }
 }
 
-fn settings_of(topic: &TopicImage, options: &BucketOptions, feature_level: u32) -> UploadSettings {
+fn settings_of(topic: &TopicImage, all_topics: bool, feature_level: u32) -> UploadSettings {
     let settings = Settings::of(&topic.configs);
-    let uploads = topic_uploads(&topic.name, &topic.configs, options.backup_all_topics);
+    let uploads = topic_uploads(&topic.name, &topic.configs, all_topics);
     let defaults = UploadPolicy::default();
     let object_bytes = defaults.object_bytes.min(settings.segment_bytes);
 

@@ -4,6 +4,7 @@ use super::leader_log::{BudgetedLog, LeaderHandle};
 use super::limits::{
     CHECK_INTERVAL_MIN, IDLE_INTERVAL_MIN, IDLE_INTERVAL_PER_UPLOADER, RETRY_PAUSE_MAX,
 };
+use super::replacements::Replacement;
 use super::status::UploadStatus;
 use super::store::Store;
 use parking_lot::Mutex;
@@ -25,7 +26,9 @@ use tokio::time::sleep;
 
 pub(super) struct Uploader {
     /// The lock is fair, so a backup waits for at most one step.
-    archiver: tokio::sync::Mutex<Archiver<BudgetedLog>>,
+    pub(super) archiver: tokio::sync::Mutex<Archiver<BudgetedLog>>,
+    pub(super) folder: Folder,
+    pub(super) replacement: Mutex<Option<Replacement>>,
     store: Arc<Store>,
     clock: Clock,
     cluster: ClusterId,
@@ -90,6 +93,8 @@ impl Uploader {
 
         Self {
             archiver: tokio::sync::Mutex::new(archiver),
+            folder,
+            replacement: Mutex::default(),
             store: Arc::clone(store),
             clock,
             cluster,

@@ -5,14 +5,17 @@ use super::Tiering;
 use super::limits::{BACKUP_AGE_TOLERATED, BACKUP_INTERVALS_MAX, OVERDUE_MAX};
 use super::status::{BackupSummary, UploadStatus};
 use super::store::Store;
-use raftline_proto::ids::GroupId;
+use raftline_proto::ids::{GroupId, Offset};
 use raftline_shard::topic_configs::tiers::is_tiered;
+use raftline_tiering::folder::Folder;
+use raftline_tiering::inventory::Loss;
+use std::ops::Range;
 use std::time::Duration;
 
 /// A warning about one broker's use of the bucket.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BucketWarning {
-    /// `failing`, `lagging`, `backup_old`, `inherited` or `missing`.
+    /// `failing`, `lagging`, `backup_old`, `backup_damaged`, `inherited`, `missing` or `unverified`.
     pub kind: &'static str,
     /// The cause and the next step.
     pub message: String,
@@ -20,15 +23,53 @@ pub struct BucketWarning {
     pub partitions: u64,
 }
 
-impl Tiering {
-    /// Returns at most one warning of each kind, without any I/O.
-    pub fn warnings(&self) -> Vec<BucketWarning> {
-        let Some(store) = &self.store else {
-            return self.missing_bucket().into_iter().collect();
-        };
+/// The controller's warnings about differences between the brokers.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct SurveyWarnings {
+    pub bucket: Vec<BucketWarning>,
+    pub options: Vec<String>,
+}
 
+/// An object of a partition's current manifest that could not be replaced.
+pub(crate) struct DamagedObject {
+    pub key: String,
+    pub offsets: Range<Offset>,
+    /// Whether a listing shows the damage.
+    pub is_missing: bool,
+}
+
+impl DamagedObject {
+    pub(super) fn of(folder: Folder, loss: &Loss) -> Self {
+        Self {
+            key: folder.key_of(loss.chunk.object),
+            offsets: loss.offsets.clone(),
+            is_missing: !loss.is_corrupt,
+        }
+    }
+}
+
+impl Tiering {
+    /// Returns the warnings about the bucket, without any I/O.
+    pub fn warnings(&self) -> Vec<BucketWarning> {
+        let mut warnings = self.survey_warnings.lock().bucket.clone();
+        match &self.store {
+            Some(store) => warnings.extend(self.transfer_warnings(store)),
+            None => warnings.extend(self.missing_bucket()),
+        }
+
+        warnings
+    }
+
+    /// Returns the warnings about options that differ between the brokers. Only the controller has any.
+    pub fn option_warnings(&self) -> Vec<String> {
+        self.survey_warnings.lock().options.clone()
+    }
+
+    /// Returns at most one warning of each kind.
+    fn transfer_warnings(&self, store: &Store) -> Vec<BucketWarning> {
         let statuses = self.statuses();
-        let backups = self.backup_summary().zip(store.options.backup_interval);
+        let summary = self.backup_summary();
+        let backups = summary.as_ref().zip(self.backup_settings().period());
         let failure = failing_uploads(&statuses)
             .or_else(|| self.failing_restore())
             .or_else(|| failing_requests(store))
@@ -43,29 +84,50 @@ impl Tiering {
                 ..first
             }),
             lagging_uploads(&statuses),
-            inherited_objects(&statuses),
+            inherited_objects(&statuses).or_else(|| inheriting_backup(summary.as_ref()?)),
+            summary.as_ref().and_then(damaged_backup),
             backups.and_then(|(summary, interval)| {
-                old_backup(&summary, interval, self.clock.now().wall.0)
+                old_backup(summary, interval, self.clock.now().wall.0)
             }),
         ];
         warnings.into_iter().flatten().collect()
     }
 
-    /// Remembers the key of a partition's unrepaired object, or forgets it when a new verification begins.
-    pub(crate) fn report_damage(&self, group: GroupId, key: Option<String>) {
+    /// Remembers a partition's unrepaired object, or forgets it when a new verification begins.
+    pub(crate) fn report_damage(&self, group: GroupId, object: Option<DamagedObject>) {
         let mut damaged = self.damaged.lock();
         damaged.remove(&group);
-        damaged.extend(key.map(|key| (group, key)));
+        damaged.extend(object.map(|object| (group, object)));
+    }
+
+    /// Records the outcome of a listing, which says nothing about a corrupt object.
+    pub(super) fn report_missing(&self, group: GroupId, object: Option<DamagedObject>) {
+        let is_corrupt = self
+            .damaged
+            .lock()
+            .get(&group)
+            .is_some_and(|known| !known.is_missing);
+        if object.is_some() || !is_corrupt {
+            self.report_damage(group, object);
+        }
     }
 
     fn damaged_objects(&self, statuses: &[UploadStatus]) -> Option<BucketWarning> {
         let mut damaged = self.damaged.lock();
-        damaged.retain(|group, _| statuses.iter().any(|status| status.group == group.0));
+        damaged.retain(|group, object| {
+            let is_needed = |status: &UploadStatus| status.start_offset < object.offsets.end.0;
+            statuses
+                .iter()
+                .any(|status| status.group == group.0 && is_needed(status))
+        });
 
-        let key = damaged.values().next()?;
+        let (group, DamagedObject { key, offsets, .. }) = damaged.first_key_value()?;
         let message = format!(
-            "the object {key} is damaged, and backups refer to it. Run `raftline bucket verify --repair`, or put \
-             the object back and verify again"
+            "the object {key} is damaged, and backups refer to it. It holds offsets {} up to {} of {}. Run `raftline \
+             bucket verify --repair`, or put the object back and verify again",
+            offsets.start,
+            offsets.end,
+            self.view.name_of(*group)
         );
         Some(BucketWarning {
             kind: "failing",
@@ -172,6 +234,32 @@ fn inherited_objects(statuses: &[UploadStatus]) -> Option<BucketWarning> {
         kind: "inherited",
         message,
         partitions,
+    })
+}
+
+fn inheriting_backup(summary: &BackupSummary) -> Option<BucketWarning> {
+    let id = summary.inheriting.as_ref()?;
+    let message = format!(
+        "backup {id} needs objects of the cluster from which this one was restored. Keep that cluster's folder in \
+         the bucket until that backup has expired, and this warning ends"
+    );
+    Some(BucketWarning {
+        kind: "inherited",
+        message,
+        partitions: 0,
+    })
+}
+
+fn damaged_backup(summary: &BackupSummary) -> Option<BucketWarning> {
+    let (id, damage) = summary.damage.as_ref()?;
+    let message = format!(
+        "the last backup, {id}, is damaged: {damage}. Run `raftline bucket verify --repair`. If no replica has the \
+         records, put the object back, or give them up with `raftline topic delete-records`"
+    );
+    Some(BucketWarning {
+        kind: "backup_damaged",
+        message,
+        partitions: 0,
     })
 }
 

@@ -31,3 +31,6 @@ pub(super) const RETRY_PAUSE_MAX: Duration = Duration::from_secs(5);
 
 /// The time for which a failure must last to be reported. Elections cause shorter ones.
 pub(super) const FAILURE_GRACE: Duration = Duration::from_secs(2);
+
+/// The reads after which an object counts as damaged.
+pub(super) const READ_ATTEMPTS: usize = 3;

@@ -1,6 +1,8 @@
 //! Copies one partition from the bucket. A link's [`Copier`] decides what to append, and the log is the only checkpoint.
 
-use super::limits::{APPEND_BATCHES_MAX, APPEND_TIMEOUT, CHECKED_BYTES_MAX, TURN_APPENDS};
+use super::limits::{
+    APPEND_BATCHES_MAX, APPEND_TIMEOUT, CHECKED_BYTES_MAX, READ_ATTEMPTS, TURN_APPENDS,
+};
 use super::supervisor::Task;
 use super::{unavailable, unreadable};
 use crate::backups::BackupError;
@@ -9,21 +11,25 @@ use bytes::Bytes;
 use raftline_executor::link_copy::{
     Copier, CopyAction, CopyPolicy, SourceBatches, SourceFetch, Steps,
 };
-use raftline_proto::batch::BatchHeader;
 use raftline_proto::batch::foreign::{self, ForeignBatch};
+use raftline_proto::batch::{BatchHeader, marker};
+use raftline_proto::entry::BatchInfo;
 use raftline_proto::ids::{Offset, PartitionIndex};
 use raftline_proto::links::{CopyPhase, Cutover};
-use raftline_proto::manifest::Manifest;
+use raftline_proto::manifest::{Chunk, Manifest};
+use raftline_proto::transactions::Marker;
 use raftline_shard::types::{CopyPosition, CopyRequest, ProduceError};
+use raftline_tiering::bucket::BucketError;
 use raftline_tiering::folder::Folder;
-use raftline_tiering::reader::RemoteLog;
+use raftline_tiering::inventory::Loss;
+use raftline_tiering::reader::{RemoteLog, Salvaged};
 use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 
 /// A partition of the backup.
 struct Source<'a> {
     log: RemoteLog<'a, BudgetedChunks>,
-    manifest: Manifest,
+    manifest: Result<Manifest, Loss>,
     /// The batches of the last downloaded block, which may need several appends.
     block: Vec<(BatchHeader, Bytes)>,
 }
@@ -74,7 +80,13 @@ impl Task {
             let steps = match copier.next(now) {
                 CopyAction::Append(steps) => steps,
                 CopyAction::Fetch(from) if copier.position().end_offset < offsets.end => {
-                    let valid = self.read(&mut source, from..offsets.end).await?;
+                    let valid = match self.read(&mut source, from..offsets.end).await? {
+                        Ok(batches) => batches,
+                        Err(loss) => {
+                            self.skip(source.log.folder, loss, copier.position())
+                                .await?
+                        }
+                    };
                     let fetch = SourceFetch {
                         sent_at: now,
                         start_offset: offsets.start,
@@ -137,8 +149,11 @@ impl Task {
             folder,
         };
         let manifest = match partition.manifest {
-            Some(chunk) => log.manifest(chunk).await?,
-            None => Manifest::default(),
+            Some(chunk) => match read_manifest(&log, chunk).await {
+                Ok(manifest) => Ok(manifest),
+                Err(error) => Err(Loss::of(error, chunk, partition.cut.clone())?),
+            },
+            None => Ok(Manifest::default()),
         };
         Ok(Source {
             log,
@@ -147,34 +162,32 @@ impl Task {
         })
     }
 
-    /// Returns the first batches within `offsets`, and at least one unless the range is empty.
+    /// Returns the first batches within `offsets`, and at least one unless the range is empty. If those batches are
+    /// damaged, returns their loss instead.
     async fn read(
         &self,
         source: &mut Source<'_>,
         offsets: Range<Offset>,
-    ) -> Result<Vec<ForeignBatch>, BackupError> {
-        source
-            .block
-            .retain(|(header, _)| header.next_offset() > offsets.start);
+    ) -> Result<Result<Vec<ForeignBatch>, Loss>, BackupError> {
+        let is_wanted = |(header, _): &(BatchHeader, Bytes)| {
+            header.next_offset() > offsets.start && header.base_offset < offsets.end
+        };
+        source.block.retain(is_wanted);
+
         if source.block.is_empty() {
-            source.block = source
-                .log
-                .batches(&source.manifest, offsets.clone())
-                .await?;
+            source.block = match source.next_block(offsets.clone()).await? {
+                Ok(batches) => batches,
+                Err(loss) => return Ok(Err(loss)),
+            };
+            source.block.retain(is_wanted);
         }
 
         // An empty batch ends a final gap, so that readers reach the log's end.
         if source.block.is_empty() && !offsets.is_empty() {
-            let (bytes, info) = foreign::filler();
-            return Ok(vec![ForeignBatch {
-                base_offset: Offset(offsets.end.0 - 1),
-                leader_epoch: None,
-                bytes,
-                info,
-                is_thinned: true,
-                emptied_marker_of: None,
-                decompressed_bytes: 0,
-            }]);
+            return Ok(Ok(vec![made_batch(
+                Offset(offsets.end.0 - 1),
+                foreign::filler(),
+            )]));
         }
 
         let batches: Vec<_> = source
@@ -183,7 +196,44 @@ impl Task {
             .take(APPEND_BATCHES_MAX)
             .map(|(_, batch)| batch.clone())
             .collect();
-        self.service.on_pool(move || convert(&batches)).await
+        Ok(Ok(self.service.on_pool(move || convert(&batches)).await?))
+    }
+
+    /// Records a loss in the backup's marks, from which the restore's outcome is reported. Returns the batches that take
+    /// the place of the lost ones. They abort the open transactions, whose own markers may be lost.
+    async fn skip(
+        &self,
+        folder: Folder,
+        loss: Loss,
+        position: &CopyPosition,
+    ) -> Result<Vec<ForeignBatch>, BackupError> {
+        let now = self.service.clock.now().wall;
+        let mut offsets = loss.offsets.start.0..loss.offsets.end.0;
+        let mut batches = Vec::new();
+
+        for (producer, offset) in position.open.iter().zip(&mut offsets) {
+            batches.push(made_batch(
+                Offset(offset),
+                marker::build(*producer, Marker::ABORT, now),
+            ));
+        }
+        if let Some(last) = offsets.next_back() {
+            batches.push(made_batch(Offset(last), foreign::filler()));
+        }
+
+        tracing::warn!(
+            topic = self.job.topic.name,
+            partition = folder.partition.0,
+            from = loss.offsets.start.0,
+            up_to = loss.offsets.end.0,
+            key = folder.key_of(loss.chunk.object),
+            "a topic's restore skips records, because their object is damaged"
+        );
+        self.service
+            .mark_loss(&self.job.restore, folder, loss)
+            .await?;
+
+        Ok(batches)
     }
 
     async fn append(
@@ -219,6 +269,62 @@ impl Task {
             ..CopyPolicy::default()
         };
         Copier::new(policy, position)
+    }
+}
+
+impl Source<'_> {
+    /// Downloads the first block that has batches within `offsets`. A transfer can corrupt bytes, so damage counts only
+    /// if it shows repeatedly.
+    async fn next_block(&self, offsets: Range<Offset>) -> Result<Salvaged, BucketError> {
+        let manifest = match &self.manifest {
+            Ok(manifest) => manifest,
+            Err(loss) => {
+                return Ok(Err(Loss {
+                    offsets,
+                    ..loss.clone()
+                }));
+            }
+        };
+
+        let mut attempts = 1;
+        loop {
+            let extents = self.log.extents(manifest, offsets.clone()).await?;
+            let Some(extent) = extents.into_iter().next() else {
+                return Ok(Ok(Vec::new()));
+            };
+
+            let salvaged = self.log.salvage(extent).await?;
+            if salvaged.is_ok() || attempts == READ_ATTEMPTS {
+                return Ok(salvaged);
+            }
+            attempts += 1;
+        }
+    }
+}
+
+async fn read_manifest(
+    log: &RemoteLog<'_, BudgetedChunks>,
+    chunk: Chunk,
+) -> Result<Manifest, BucketError> {
+    for _ in 1..READ_ATTEMPTS {
+        if let Ok(manifest) = log.manifest(chunk).await {
+            return Ok(manifest);
+        }
+    }
+
+    log.manifest(chunk).await
+}
+
+/// Places a batch that the backup does not have.
+fn made_batch(base_offset: Offset, (bytes, info): (Bytes, BatchInfo)) -> ForeignBatch {
+    ForeignBatch {
+        base_offset,
+        leader_epoch: None,
+        bytes,
+        is_thinned: info.producer.is_none(),
+        info,
+        emptied_marker_of: None,
+        decompressed_bytes: 0,
     }
 }
 

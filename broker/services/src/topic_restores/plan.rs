@@ -29,6 +29,8 @@ pub(super) struct Plan {
     pub replication: u32,
     pub configs: BTreeMap<String, String>,
     pub response: api::RestoreTopicResponse,
+    /// The advice about a deleted topic of the same name, which is also among the warnings.
+    pub earlier_topic: Option<String>,
 }
 
 impl TopicRestores {
@@ -59,7 +61,9 @@ impl TopicRestores {
             .named(&request.topic)
             .filter(|topic| topic.running_restore().is_some())
             .map(|topic| topic.id);
-        let (backup, id) = self.search(&candidates, &request.topic, unfinished).await?;
+        let (backup, id) = self
+            .search(&candidates, &request.topic, unfinished.as_slice())
+            .await?;
         let metadata = backup::load_metadata(bucket, &backup).await?;
         let source = metadata
             .topics
@@ -71,6 +75,12 @@ impl TopicRestores {
             .offsets(id, &backup.topics[&id], &request.limits)
             .await?;
         let mut response = response(name, &backup, &offsets);
+
+        let older = candidates.partition_point(|listed| listed.id >= backup.id);
+        let earlier_topic =
+            Box::pin(self.earlier_topic(&candidates[older..], &request.topic, id)).await;
+        response.warnings.extend(earlier_topic.clone());
+
         let age_ms = self.clock.now().wall.0.saturating_sub(backup.time.0);
         let replicas = source
             .partitions
@@ -78,18 +88,53 @@ impl TopicRestores {
             .map(|partition| partition.replicas.len())
             .min();
 
+        let restore = TopicRestore {
+            cluster: *cluster,
+            backup: backup.id.to_string(),
+            source: id,
+            with_groups: request.with_groups,
+            offsets,
+        };
+        for loss in Box::pin(self.losses(&restore, &request.topic)).await? {
+            response
+                .warnings
+                .push(format!("the backup is damaged: {loss}"));
+
+            if let Some(listing) = &mut response.backup {
+                listing.consistent = false;
+                listing.damaged = true;
+            }
+        }
+
         Ok(Plan {
-            restore: TopicRestore {
-                cluster: *cluster,
-                backup: backup.id.to_string(),
-                source: id,
-                with_groups: request.with_groups,
-                offsets,
-            },
+            restore,
             replication: u32::try_from(replicas.unwrap_or(1).min(image.brokers.len())).unwrap_or(1),
             configs: configs(source, age_ms, &mut response.warnings),
             response,
+            earlier_topic,
         })
+    }
+
+    /// Names the last backup of a deleted topic that had the same name as the one to restore. A client may have created
+    /// the topic again right after its deletion, and the operator then wants the deleted one.
+    async fn earlier_topic(
+        &self,
+        older: &[ListedBackup],
+        name: &str,
+        id: TopicId,
+    ) -> Option<String> {
+        let (backup, earlier) = self.search(older, name, &[id]).await.ok()?;
+        let partitions = backup.topics[&earlier].partitions.iter();
+        let offsets: u64 = partitions
+            .map(|partition| partition.cut.end.since(partition.cut.start))
+            .sum();
+
+        Some(format!(
+            "an earlier topic named {} was deleted. Its last backup is {}, with {offsets} offsets. To restore that \
+             topic, add --backup {1}",
+            DisplayName(name),
+            backup.id
+        ))
     }
 
     /// Returns the first candidate that has the records of the topic `name`, and the topic's id.
@@ -97,7 +142,7 @@ impl TopicRestores {
         &self,
         candidates: &[ListedBackup],
         name: &str,
-        ignored: Option<TopicId>,
+        ignored: &[TopicId],
     ) -> Result<(Backup, TopicId), BackupError> {
         let bucket = self.bucket()?;
         let mut reason = None;
@@ -116,7 +161,7 @@ impl TopicRestores {
                 let found = backup
                     .topics
                     .iter()
-                    .find(|(id, topic)| topic.name == name && Some(**id) != ignored);
+                    .find(|(id, topic)| topic.name == name && !ignored.contains(id));
                 let Some((&id, topic)) = found else {
                     continue;
                 };
@@ -329,6 +374,7 @@ fn response(name: &str, backup: &Backup, offsets: &[Range<Offset>]) -> api::Rest
             id: backup.id.to_string(),
             time_ms: backup.time.0,
             consistent: backup.is_consistent(),
+            damaged: false,
         }),
         partitions: partitions.collect(),
         warnings: warnings.collect(),

@@ -85,6 +85,7 @@ pub fn apply(image: &mut MetadataImage, record: &MetadataRecord) -> Result<(), A
         MetadataRecord::BrokerConfigured { node, configs } => {
             configure_broker(image, *node, configs)
         }
+        MetadataRecord::Backups(state) => image.backups = Arc::clone(state),
         MetadataRecord::Balancer(state) => image.balancer = Arc::new(state.clone()),
         MetadataRecord::MovesMarked { id, marks } => {
             let topic = image

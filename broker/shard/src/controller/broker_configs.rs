@@ -74,9 +74,14 @@ pub fn is_cordoned(image: &MetadataImage, node: NodeId) -> bool {
     directories.is_some_and(|directories| !directories.trim().is_empty())
 }
 
-/// Returns the broker's value of [`LEADER_PRIORITY`].
+/// Returns the broker's value of [`LEADER_PRIORITY`], or 0 while it lacks the cluster's bucket. Leaders upload and read
+/// the bucket's records, and the controller takes the backups.
 #[must_use]
 pub fn leader_priority(image: &MetadataImage, node: NodeId) -> u32 {
+    if image.lacks_bucket(node) {
+        return 0;
+    }
+
     let set = image
         .broker_configs
         .get(&node)

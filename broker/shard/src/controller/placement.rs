@@ -25,7 +25,7 @@ pub(crate) enum Fitness {
     /// The broker is up, but its disk is full or it does not follow the metadata.
     Unhealthy,
     Down,
-    /// An operator has excluded the broker from new replicas.
+    /// An operator has excluded the broker from new replicas, or it lacks the cluster's bucket.
     Cordoned,
 }
 
@@ -53,7 +53,9 @@ impl Situation<'_> {
     pub(super) fn fitness(&self, node: NodeId) -> Fitness {
         let is_well = |condition: &Condition| !condition.full && !condition.metadata_closed;
         match (self.alive.contains(&node), self.conditions.get(&node)) {
-            _ if is_cordoned(self.image, node) => Fitness::Cordoned,
+            _ if is_cordoned(self.image, node) || self.image.lacks_bucket(node) => {
+                Fitness::Cordoned
+            }
             (false, _) => Fitness::Down,
             (true, condition) if condition.is_none_or(is_well) => Fitness::Healthy,
             (true, _) => Fitness::Unhealthy,

@@ -10,8 +10,8 @@ pub use super::situation::{Plan, Situation};
 use super::situation::{at_most, find_topic};
 use super::topic_names::check_topic_name;
 use super::{
-    access, balancer, brokers, feature_levels, group_configs, internal_topics, leader_balance,
-    links, reassignment, rebuilds, recovery, schemas, splits, topic_defaults,
+    access, backups, balancer, brokers, feature_levels, group_configs, internal_topics,
+    leader_balance, links, reassignment, rebuilds, recovery, schemas, splits, topic_defaults,
 };
 use crate::image::{MetadataImage, TopicImage};
 use crate::limits::{CLUSTER_PARTITIONS_MAX, PRODUCER_IDS_BLOCK};
@@ -173,6 +173,9 @@ pub fn plan(situation: Situation<'_>, command: &ControllerCommand) -> Plan {
             expected_subjects: judged,
             change,
         } => schemas::plan(image, judged, change),
+        ControllerCommand::UpdateBackups { expected, state } => {
+            backups::update(situation.image, expected, state)
+        }
         ControllerCommand::Balancer(command) => balancer::plan(situation, command),
         ControllerCommand::Link(command) => links::plan(situation, command),
         ControllerCommand::BindTable(binding) => access::plan_binding(image, binding),
@@ -285,6 +288,8 @@ pub(super) fn create_topic(
     } else {
         assigned
     };
+
+    backups::check_bucket(image, &configs, &partitions)?;
 
     // Internal topics are exempt, because consumer groups cannot work without theirs.
     if !internal_topics::is_internal(name) {
@@ -425,6 +430,7 @@ pub(super) fn add_partitions(
         Some(_) => assigned,
     };
 
+    backups::check_bucket(image, &topic.configs, &partitions)?;
     check_capacity(situation, &partitions)?;
     let added = MetadataRecord::PartitionsAdded {
         id: topic.id,

@@ -2,6 +2,7 @@
 //! ones listed until the partition's Raft group has *settled*: its membership equals the desired replicas. The group's
 //! leader performs the membership changes and reports when they are done.
 
+use super::backups::check_bucket;
 use super::feature_levels::upgrade_hint;
 use super::placement::{check_capacity, check_machine, check_registered, invalid_assignment};
 use super::situation::{Plan, Situation, find_topic};
@@ -125,7 +126,9 @@ pub(super) fn reassigned(
         ..placed.clone()
     };
     check_machine(image, machine_of(&topic.configs), &more.replicas).map_err(refused)?;
-    check_capacity(situation, &[more])?;
+    let more = [more];
+    check_bucket(image, &topic.configs, &more)?;
+    check_capacity(situation, &more)?;
 
     Ok(placed)
 }

@@ -14,6 +14,7 @@ use crate::types::{DiskSpace, Effect, RemovalReason, Trim};
 use alloc::string::ToString;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use raftline_proto::backups::BackupState;
 use raftline_proto::balancer::BalancerState;
 use raftline_proto::entry::EntryBody;
 use raftline_proto::ids::{EntryId, Index, Offset, PartitionIndex, SchemaId};
@@ -187,6 +188,7 @@ fn weight(record: &MetadataRecord) -> usize {
         | MetadataRecord::TopicConfigured { .. }
         | MetadataRecord::PartitionPlaced { .. }
         | MetadataRecord::LeadersPinned { .. }
+        | MetadataRecord::Backups(_)
         | MetadataRecord::Balancer(_)
         | MetadataRecord::MovesMarked { .. }
         | MetadataRecord::FeatureLevel { .. }
@@ -276,12 +278,15 @@ pub fn parts(image: &MetadataImage) -> Vec<SnapshotPart> {
     });
     let balancer = (*image.balancer != BalancerState::default())
         .then(|| MetadataRecord::Balancer((*image.balancer).clone()));
+    let backups = (*image.backups != BackupState::default())
+        .then(|| MetadataRecord::Backups(Arc::clone(&image.backups)));
     let brokers = brokers
         .chain(configured)
         .chain(defaults)
         .chain(recovered)
         .chain(share_groups)
-        .chain(balancer);
+        .chain(balancer)
+        .chain(backups);
 
     let topics = image.topics.iter().flat_map(|topic| topic_records(topic));
     let schemas = schema_records(&image.schemas);
@@ -581,6 +586,7 @@ pub fn restored(
             | MetadataRecord::Access(_)
             | MetadataRecord::TableBound(_)
             | MetadataRecord::Link(_)
+            | MetadataRecord::Backups(_)
             | MetadataRecord::Balancer(_)
             | MetadataRecord::SubjectConfigured { .. } => apply(&mut image, record)?,
             MetadataRecord::SchemaIds { context, next } => {

@@ -1,5 +1,6 @@
 //! Retention for a tiered partition. Local retention leaves uploaded records to the bucket, and total retention counts
-//! each byte once across both tiers. Both decide from the manifest alone, so they continue while the bucket is down.
+//! each byte once across both tiers. Total retention decides from the manifest alone, so it continues while the bucket
+//! is down.
 
 use super::Partition;
 use super::retention::propose_trim;
@@ -68,7 +69,12 @@ impl Partition {
         }
 
         let expired = self.expired_rows(&last.manifest, extent, context);
-        let local_start = self.next_local_start(&last.manifest, extent, context);
+        let wanted = self.next_local_start(&last.manifest, extent, context);
+        let current = last.manifest.local_start.max(context.tail().local_start());
+        let local_start = self
+            .uploads
+            .confirmed_part(wanted, context.now().monotonic)
+            .filter(|offset| *offset > current);
 
         // If a proposal fails as busy or during a leadership transfer, the next check retries it.
         if let Some(offset) = local_start {

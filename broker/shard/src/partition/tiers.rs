@@ -7,7 +7,7 @@ use super::producers::SnapshotPosition;
 use crate::group::context::Context;
 use crate::group::parked_requests::Parking;
 use crate::group::tail::{Tail, TailBody};
-use crate::limits::{PARKED_TIER_REQUESTS_MAX, UPLOAD_WAIT_MAX};
+use crate::limits::{PARKED_TIER_REQUESTS_MAX, UPLOAD_CONFIRMATION_TIME, UPLOAD_WAIT_MAX};
 use crate::types::{
     DiskSpace, Effect, Hold, ProduceError, Reply, RequestId, TierAction, TierRequest, TierStatus,
     Tiers,
@@ -38,6 +38,10 @@ struct UploadState {
     base_hold_until: Monotonic,
     /// The position through which the leader compacts once it is uploaded.
     awaited: Option<Mark>,
+    /// The offset below which local retention waits for the uploader to find the objects in the bucket.
+    unconfirmed_below: Option<Offset>,
+    /// The offset below which the uploader has found them, and the time until which that counts.
+    confirmation: Option<(Offset, Monotonic)>,
 }
 
 /// A manifest, as of one entry of the log.
@@ -146,6 +150,17 @@ impl Uploads {
         .filter(|mark| mark.end_offset >= compacted_up_to)
     }
 
+    /// Returns how far local retention may delete now, if it wants to delete below `wanted`. The log's record of an
+    /// upload does not prove that the object still exists, so the uploader is asked to confirm the rest.
+    pub fn confirmed_part(&mut self, wanted: Option<Offset>, now: Monotonic) -> Option<Offset> {
+        let state = self.state.as_mut()?;
+        let confirmation = state.confirmation.filter(|(_, until)| now < *until);
+        let confirmed = wanted.min(confirmation.map(|(offset, _)| offset));
+
+        state.unconfirmed_below = if confirmed < wanted { wanted } else { None };
+        confirmed
+    }
+
     fn uploaded_up_to(&self) -> Option<Offset> {
         Some(self.last_committed()?.manifest.offsets()?.end)
     }
@@ -245,6 +260,11 @@ impl Partition {
             tombstones_before: self.compaction.rule().tombstones_before,
             is_compacting: self.compaction.outstanding().is_some(),
             has_cut: self.uploads.has_cut(context.now().monotonic),
+            unconfirmed_below: self
+                .uploads
+                .state
+                .as_ref()
+                .and_then(|state| state.unconfirmed_below),
             link: self.copies.last_committed().map(|logged| logged.state),
         };
 
@@ -281,6 +301,15 @@ impl Partition {
                     Hold::Cut => state.cut_hold_until = until,
                     Hold::Base => state.base_hold_until = until,
                 }
+                Ok(())
+            }
+            TierAction::ConfirmUploads(offset) => {
+                let until = context.now().monotonic + UPLOAD_CONFIRMATION_TIME;
+                let state = self.uploads.state.get_or_insert_default();
+                state.confirmation = Some((offset, until));
+                state.unconfirmed_below = None;
+
+                self.retention.check_soon();
                 Ok(())
             }
         };

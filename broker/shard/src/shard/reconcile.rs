@@ -112,7 +112,10 @@ impl Shard {
                 .map(|own| (own.incarnation, own.machines.clone()))
         };
 
-        if own(&before) == own(&image) && before.broker_configs == image.broker_configs {
+        let has_same_priorities = before.broker_configs == image.broker_configs
+            && before.backups.excluded == image.backups.excluded;
+
+        if own(&before) == own(&image) && has_same_priorities {
             for topic in changed.iter().filter_map(|id| image.topics.get(*id)) {
                 if !before
                     .topics

@@ -9,6 +9,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::fmt::{self, Write as _};
 use raftline_proto::access::AccessRecord;
+use raftline_proto::backups::BackupState;
 use raftline_proto::ids::{
     Incarnation, Index, NodeId, Offset, PartitionIndex, ProducerId, SchemaId, Term, TopicId,
 };
@@ -53,6 +54,11 @@ pub enum ControllerCommand {
     Link(LinkCommand),
     /// Changes the balancer's state, or moves a partition for it.
     Balancer(BalancerCommand),
+    /// Replaces the identity of the bucket and the settings of backups. Fails as busy unless they are still `expected`.
+    UpdateBackups {
+        expected: Arc<BackupState>,
+        state: Arc<BackupState>,
+    },
     /// Changes the number of brokers that are voters of the metadata group.
     SetVoterCount {
         /// The new number of voters, which must be odd.

@@ -29,6 +29,8 @@ pub enum TierAction {
     Clear,
     /// Starts or renews a hold for this time, or ends it if the time is zero. A nearly full disk overrides holds.
     Hold(Hold, Duration),
+    /// Lets local retention delete the records below this offset, whose objects were just found in the bucket.
+    ConfirmUploads(Offset),
 }
 
 /// A reason for the leader to keep records that are not uploaded yet.
@@ -64,6 +66,8 @@ pub struct TierStatus {
     pub is_compacting: bool,
     /// Whether [`Hold::Cut`] is in force.
     pub has_cut: bool,
+    /// The offset below which local retention waits for [`TierAction::ConfirmUploads`].
+    pub unconfirmed_below: Option<Offset>,
     pub link: Option<LinkState>,
 }
 

@@ -1,11 +1,17 @@
 //! Finds, loads and stores backups. Every function fails if an object that it needs is unavailable, missing or corrupt.
 //!
 //! ```text
-//! CLUSTER/backups/ID_TIME.consistent   a description; or ID_TIME.inconsistent
-//! CLUSTER/backups/ID_TIME.roster       the backups that a clean-up keeps
-//! CLUSTER/backups/ID_TIME.cleaned      the mark of a finished clean-up
-//! CLUSTER/metadata/ID.snapshot         a metadata snapshot
+//! CLUSTER/backups/ID_TIME.consistent    a description; or ID_TIME.inconsistent
+//! CLUSTER/backups/ID_TIME_CRC.damaged   the objects that a backup lacks
+//! CLUSTER/backups/ID_TIME_CRC.inherits  its partitions that need the objects of an earlier cluster
+//! CLUSTER/backups/ID_TIME.roster        the backups that a clean-up keeps
+//! CLUSTER/backups/ID_TIME.cleaned       the end of a clean-up
+//! CLUSTER/metadata/ID.snapshot          a metadata snapshot
 //! ```
+
+mod marks;
+
+pub use marks::store_marks;
 
 use super::codec::{get_bytes, get_list, put_bytes, put_list, seal, unseal};
 use super::{Backup, BackupId, ListedBackup, StoredMetadata};
@@ -47,6 +53,8 @@ pub(crate) struct Entry {
     pub id: BackupId,
     pub time: Timestamp,
     pub kind: EntryKind,
+    /// The checksum of a mark, which keeps its name apart from those of other marks. Otherwise zero.
+    checksum: u32,
     bytes: u64,
 }
 
@@ -54,6 +62,8 @@ pub(crate) struct Entry {
 pub(crate) enum EntryKind {
     Consistent,
     Inconsistent,
+    Damaged,
+    Inherits,
     Roster,
     Cleaned,
 }
@@ -108,10 +118,7 @@ pub async fn load_metadata(
 ) -> Result<MetadataImage, BucketError> {
     let stored = backup.metadata;
     let key = snapshot_key(backup.cluster, stored.stored_by);
-    let (parts, checksum) = read_object(bucket, &key, stored.bytes, decode_parts).await?;
-    if checksum != stored.checksum {
-        return Err(BucketError::Corrupt { key });
-    }
+    let parts = read_snapshot(bucket, backup).await?;
 
     let empty = MetadataImage {
         applied: stored.applied,
@@ -123,6 +130,21 @@ pub async fn load_metadata(
         Err(ApplyError::NewerFeatureLevel) => Err(BucketError::NewerFormat { key }),
         Err(_) => Err(BucketError::Corrupt { key }),
     }
+}
+
+/// Reads and verifies a backup's metadata snapshot.
+pub(super) async fn read_snapshot(
+    bucket: &Arc<dyn Bucket>,
+    backup: &Backup,
+) -> Result<Vec<SnapshotPart>, BucketError> {
+    let stored = backup.metadata;
+    let key = snapshot_key(backup.cluster, stored.stored_by);
+
+    let (parts, checksum) = read_object(bucket, &key, stored.bytes, decode_parts).await?;
+    if checksum != stored.checksum {
+        return Err(BucketError::Corrupt { key });
+    }
+    Ok(parts)
 }
 
 /// Uploads the metadata for the backup `id`, unless `previous` already holds it.
@@ -250,6 +272,7 @@ impl Catalog {
             id: self.roster.id,
             time,
             kind,
+            checksum: 0,
             bytes: bytes.len() as u64,
         };
 
@@ -279,21 +302,33 @@ impl Entry {
         let extension = match self.kind {
             EntryKind::Consistent => "consistent",
             EntryKind::Inconsistent => "inconsistent",
+            EntryKind::Damaged => "damaged",
+            EntryKind::Inherits => "inherits",
             EntryKind::Roster => "roster",
             EntryKind::Cleaned => "cleaned",
         };
 
-        format!("{}_{}.{extension}", self.id, self.time.0)
+        if self.kind.is_mark() {
+            format!(
+                "{}_{}_{:08x}.{extension}",
+                self.id, self.time.0, self.checksum
+            )
+        } else {
+            format!("{}_{}.{extension}", self.id, self.time.0)
+        }
     }
 
     fn parse(object: &ListedObject) -> Option<Self> {
         let mut fields = object.name.split(['_', '.']);
         let id = BackupId::parse(fields.next()?)?;
         let time = Timestamp(fields.next()?.parse().ok()?);
+        let checksum = u32::from_str_radix(fields.next()?, 16).unwrap_or(0);
 
         [
             EntryKind::Consistent,
             EntryKind::Inconsistent,
+            EntryKind::Damaged,
+            EntryKind::Inherits,
             EntryKind::Roster,
             EntryKind::Cleaned,
         ]
@@ -302,9 +337,16 @@ impl Entry {
             id,
             time,
             kind,
+            checksum,
             bytes: object.bytes,
         })
         .find(|entry| entry.name() == object.name)
+    }
+}
+
+impl EntryKind {
+    const fn is_mark(self) -> bool {
+        matches!(self, Self::Damaged | Self::Inherits)
     }
 }
 
@@ -321,6 +363,7 @@ impl ListedBackup {
             id: self.id,
             time: self.time,
             kind,
+            checksum: 0,
             bytes: self.bytes,
         };
 

@@ -8,17 +8,23 @@
 //! partition    u64 from, u64 up to, u64 term, optional link state, optional chunk
 //! snapshot     list of parts, each a u32 size and a payload of proto/src/snapshot.rs
 //! roster       id, list of ids, list of recoveries: u64 Raft group, u64 epoch, i64 time
+//! mark         list of partitions with a list of losses each, optional unreadable object, list of partitions that inherit;
+//!              a partition is u128 topic, u32 index;  an unreadable object is text key, u8 1 if corrupt
+//! loss         u64 from, u64 up to, chunk, u8 1 if corrupt
 //! id           u64 term, u64 number
 //! list         u32 count, items;  optional: a list of at most one item;  text: u32 size, UTF-8
 //! ```
 
 use super::catalog::Roster;
+use super::inspection::{Findings, UnreadableObject};
 use super::{Backup, BackupId, PartitionBackup, StoredMetadata, TopicBackup};
 use crate::bucket::BucketError;
+use crate::folder::Folder;
+use crate::inventory::Loss;
 use crate::object::VERSION;
 use bytes::Bytes;
 use raftline_proto::cursor::{CursorError, Reader, Writer};
-use raftline_proto::ids::{ClusterId, GroupId, Index, Offset, Term, TopicId};
+use raftline_proto::ids::{ClusterId, GroupId, Index, Offset, PartitionIndex, Term, TopicId};
 use raftline_proto::link_state::LinkState;
 use raftline_proto::manifest::Chunk;
 use raftline_proto::payload::PayloadError;
@@ -123,6 +129,35 @@ impl Roster {
     }
 }
 
+impl Findings {
+    pub(super) fn encode(&self, writer: &mut Writer) {
+        put_list(writer, self.losses.iter(), |writer, (folder, losses)| {
+            put_folder(writer, folder);
+            put_list(writer, losses.iter(), put_loss);
+        });
+        put_list(writer, self.unreadable.iter(), |writer, object| {
+            put_bytes(writer, &object.key);
+            writer.u8(object.is_corrupt.into());
+        });
+        put_list(writer, self.inheriting.iter(), put_folder);
+    }
+
+    pub(super) fn decode(reader: &mut Reader<'_>) -> Decoded<Self> {
+        Ok(Self {
+            losses: get_list(reader, |reader| {
+                Ok((get_folder(reader)?, get_list(reader, get_loss)?))
+            })?,
+            unreadable: get_optional(reader, |reader| {
+                Ok(UnreadableObject {
+                    key: get_text(reader)?,
+                    is_corrupt: reader.u8()? == 1,
+                })
+            })?,
+            inheriting: get_list(reader, get_folder)?,
+        })
+    }
+}
+
 /// Returns a whole object, and its checksum.
 pub(super) fn seal(encode: impl FnOnce(&mut Writer)) -> (Bytes, u32) {
     let mut writer = Writer::new();
@@ -219,6 +254,33 @@ fn get_topic(reader: &mut Reader<'_>) -> Decoded<(TopicId, TopicBackup)> {
     };
 
     Ok((id, topic))
+}
+
+fn put_folder(writer: &mut Writer, folder: &Folder) {
+    writer.u128(folder.topic.0);
+    writer.u32(folder.partition.0);
+}
+
+fn get_folder(reader: &mut Reader<'_>) -> Decoded<Folder> {
+    Ok(Folder {
+        topic: TopicId(reader.u128()?),
+        partition: PartitionIndex(reader.u32()?),
+    })
+}
+
+fn put_loss(writer: &mut Writer, loss: &Loss) {
+    writer.u64(loss.offsets.start.0);
+    writer.u64(loss.offsets.end.0);
+    loss.chunk.encode(writer);
+    writer.u8(loss.is_corrupt.into());
+}
+
+fn get_loss(reader: &mut Reader<'_>) -> Decoded<Loss> {
+    Ok(Loss {
+        offsets: Offset(reader.u64()?)..Offset(reader.u64()?),
+        chunk: Chunk::decode(reader)?,
+        is_corrupt: reader.u8()? == 1,
+    })
 }
 
 fn put_id(writer: &mut Writer, id: &BackupId) {

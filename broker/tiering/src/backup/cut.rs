@@ -308,7 +308,7 @@ impl<H: BackupHost> Attempt<'_, H> {
         for group in parts.into_keys() {
             if let Some(Answer::Done(part)) = answers.remove(&group) {
                 self.parts.insert(group, part);
-            } else {
+            } else if step == Step::Cut {
                 self.faults.insert(group, NO_LEADER.to_owned());
             }
         }
@@ -327,7 +327,16 @@ impl<H: BackupHost> Attempt<'_, H> {
 
         let mut partitions = Vec::new();
         for (index, partition) in (0..).zip(&topic.partitions) {
-            let mut part = self.parts.remove(&partition.group).unwrap_or_default();
+            // The end of a partition that is left out need not be current: a restore lowers its groups' offsets.
+            let earlier_end = || {
+                let earlier = self.order.previous_part(topic, index).cloned();
+                earlier.filter(|_| left_out.is_some())
+            };
+            let mut part = self
+                .parts
+                .remove(&partition.group)
+                .or_else(earlier_end)
+                .unwrap_or_default();
 
             if let Some(fault) = self.faults.remove(&partition.group) {
                 self.add_cause(format!("partition {}-{index}: {fault}", topic.name));

@@ -7,7 +7,7 @@ use crate::reader::RemoteLog;
 use bytes::Bytes;
 use raftline_proto::batch::BatchHeader;
 use raftline_proto::ids::Offset;
-use raftline_proto::manifest::Row;
+use raftline_proto::manifest::{Chunk, Row};
 use raftline_shard::types::{FetchError, TierStatus};
 use std::ops::Range;
 
@@ -21,6 +21,8 @@ pub struct CheckedBlock {
     pub bytes: u64,
     pub compared_bytes: u64,
     pub damage: Option<Damage>,
+    /// The last chunk that was read, and the end of the offsets that need it.
+    pub last_read: (Chunk, Offset),
 }
 
 /// The fault of an object.
@@ -56,6 +58,7 @@ where
         bytes: 0,
         compared_bytes: 0,
         damage: None,
+        last_read: (row.index, row.up_to),
     };
 
     match download(remote, from, &mut checked).await {
@@ -97,6 +100,7 @@ async fn download<S: ChunkSource>(
     if checked.row.is_page() {
         let rows = remote.page(&checked.row).await?;
         checked.row = row_after(&rows, from).unwrap_or(checked.row);
+        checked.last_read = (checked.row.index, checked.row.up_to);
     }
 
     let mut blocks = remote.footer(&checked.row).await?.blocks;
@@ -108,7 +112,10 @@ async fn download<S: ChunkSource>(
     };
 
     match blocks.first() {
-        Some(block) => remote.block(*block).await,
+        Some(block) => {
+            checked.last_read = (block.chunk, checked.next);
+            remote.block(*block).await
+        }
         None => Ok(Vec::new()),
     }
 }

@@ -1,6 +1,7 @@
 //! `raftline cluster restore --from-bucket`: restores one of the backups in a bucket.
 
 mod choice;
+mod damage;
 mod download;
 mod plan;
 mod report;
@@ -15,15 +16,17 @@ use crate::progress::Progress;
 use crate::signals::StopSignals;
 use anyhow::Context;
 use clap::Args;
+use damage::Damage;
 use plan::Plans;
 use raftline_bucket::BucketLocation;
 use raftline_executor::restore::{Backup, Restore};
 use raftline_proto::ids::{ClusterId, NodeId};
 use raftline_proto::limits::VOTERS_MAX;
 use raftline_proto::time::Timestamp;
-use raftline_tiering::backup::{self, BackupId};
+use raftline_shard::image::MetadataImage;
+use raftline_tiering::backup::BackupId;
 use report::{Repairs, Report};
-use source::{Source, bucket_failure, retried};
+use source::Source;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
@@ -51,6 +54,9 @@ pub(super) struct BucketArgs {
     /// Id of the old cluster, if the bucket has backups of several.
     #[arg(long, value_name = "ID")]
     source_cluster: Option<String>,
+    /// Restore this topic without its records. May be repeated, or list topics separated by commas.
+    #[arg(long, value_name = "TOPIC", value_delimiter = ',')]
+    exclude: Vec<String>,
     /// Also download the old records of tiered topics, so that the new cluster can use another bucket.
     #[arg(long)]
     download_all: bool,
@@ -84,31 +90,33 @@ pub(super) async fn run(
 
     let progress = Progress::start("Reading the backup");
     let choice = choice::choose(&bucket, args).await?;
-    let backup = retried(|| backup::load(&bucket, &choice.backup))
-        .await
-        .map_err(bucket_failure)?;
-    let old = retried(|| backup::load_metadata(&bucket, &backup))
-        .await
-        .map_err(bucket_failure)?;
-
     let source = Source(bucket);
-    let plans = plan::read_all(&source, &backup, &old, args).await?;
+
+    let mut damage = Damage::default();
+    let plans = plan::read_all(&source, &choice, args, &mut damage).await?;
     let mut restore = Restore::of_cuts(
-        &old,
+        &choice.metadata,
         |group| &plans[&group].cut,
         &nodes,
         ClusterId(rand::random()),
     )?;
 
+    let now = Timestamp(crate::clock::wall_ms());
+    let lifted = restore.lift_retention(choice.backup.time, now, |group| {
+        !plans[&group].cut.offsets.is_empty()
+    });
+
     let repairs = match to {
-        Some(to) => Some(write(&mut restore, &source, &plans, to, &progress).await?),
+        Some(to) => Some(write(&mut restore, &source, &plans, to, &progress, &mut damage).await?),
         None => None,
     };
     drop(progress);
 
     let report = Report {
-        backup: &backup,
-        skipped: choice.skipped,
+        choice: &choice,
+        excluded: &args.exclude,
+        damage: &damage,
+        lifted: &lifted,
         restore: &restore,
         plans: &plans,
         repairs,
@@ -123,12 +131,58 @@ pub(super) async fn run(
             lines.extend(start_lines(&restore, to, |_| {
                 format!("--bucket {location}{flags}")
             }));
-            lines.push("Add the old brokers' backup flags, such as --backup-all-topics".to_owned());
+            lines.push(backup_advice(&choice.metadata));
         }
         None => lines.push("Dry run: nothing was written".to_owned()),
     }
 
-    print_outcome(common, &report.document(), &lines.join("\n"))
+    print_outcome(common, &report.document(), &lines.join("\n"))?;
+
+    let outcome = if to.is_some() {
+        "The cluster was restored"
+    } else {
+        "A restore would continue"
+    };
+    require!(
+        damage.is_empty() && choice.unreadable.is_empty(),
+        Code::CorruptData,
+        "the backup is damaged. {outcome} without the records that are reported as LOST. To get them, put their \
+         objects back from the store's own versions, or choose another backup with --at or --backup"
+    );
+    Ok(())
+}
+
+/// Names the flags with which the new cluster keeps taking the backups that the old one took.
+fn backup_advice(old: &MetadataImage) -> String {
+    if old.backups.options.is_empty() {
+        return "Add the old brokers' backup flags, such as --backup-all-topics".to_owned();
+    }
+
+    let settings = old.backups.settings();
+    let stored = old.backups.stored;
+    let mut flags = Vec::new();
+
+    if settings.all_topics && stored.all_topics.is_none() {
+        flags.push("--backup-all-topics".to_owned());
+    }
+    if stored.interval.is_none() {
+        flags.push(format!(
+            "--backup-interval-ms {}",
+            settings.interval.as_millis()
+        ));
+    }
+    if stored.retention.is_none() {
+        flags.push(format!(
+            "--backup-retention-ms {}",
+            settings.retention.as_millis()
+        ));
+    }
+
+    if flags.is_empty() {
+        "The new cluster keeps the stored backup settings".to_owned()
+    } else {
+        format!("Add the old brokers' backup flags: {}", flags.join(" "))
+    }
 }
 
 impl BucketArgs {
@@ -169,6 +223,7 @@ async fn write(
     plans: &Plans,
     to: &Path,
     progress: &Progress,
+    damage: &mut Damage,
 ) -> anyhow::Result<Repairs> {
     restore.check_target(to).map_err(write_failure)?;
 
@@ -185,7 +240,7 @@ async fn write(
 
     let now = Timestamp(crate::clock::wall_ms());
     let aborted = tokio::select! {
-        aborted = download::all(restore, source, plans, staging.path(), now, progress) => aborted?,
+        aborted = download::all(restore, source, plans, staging.path(), now, progress, damage) => aborted?,
         () = signals.received() => fail!(Code::Cancelled, "nothing was restored, because the download was interrupted"),
     };
 

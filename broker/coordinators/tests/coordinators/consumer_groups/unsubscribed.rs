@@ -298,3 +298,15 @@ fn many_unsubscribed_offsets_take_several_passes() {
     world.pass(minutes(63));
     assert_eq!(offsets(&mut world), ONLY_T);
 }
+
+#[test]
+fn offsets_age_from_the_clusters_restore() {
+    let (mut world, image) = world_with_offsets();
+    world.pass(minutes(59));
+    Arc::make_mut(&mut image.lock().unwrap().backups).restored_at = Some(world.now.wall);
+
+    world.pass(minutes(59));
+    assert_eq!(offsets(&mut world), BOTH);
+    world.pass(minutes(3));
+    assert_eq!(offsets(&mut world), [""; 0]);
+}

@@ -16,6 +16,11 @@ pub(super) fn find(
             return Some(split_cause(topic));
         }
 
+        // The transaction coordinators are left out of backups, but must pause their commits.
+        if !order.uploads(topic) && topic.name != TRANSACTIONS.name {
+            continue;
+        }
+
         let mut partitions = topic.partitions.iter();
         if let Some(index) = partitions
             .position(|partition| partition.is_recovering() || !host.has_leader(partition.group))
@@ -77,7 +82,9 @@ impl<H: BackupHost> Attempt<'_, H> {
 
     /// Rejects the cuts whose offsets may have held other records by the time of their upload.
     pub(super) fn check_recoveries(&mut self, first: &MetadataImage, last: &MetadataImage) {
-        for topic in last.topics.iter() {
+        let order = self.order;
+
+        for topic in last.topics.iter().filter(|topic| order.uploads(topic)) {
             let before = first.topics.get(topic.id);
 
             for (index, partition) in topic.partitions.iter().enumerate() {

@@ -11,6 +11,7 @@ struct Cluster {
     steps: Mutex<Vec<(Step, u64)>>,
     now: Mutex<Now>,
     leaderless: Option<GroupId>,
+    selects_no_topics: bool,
     fault: Option<(Step, GroupId, Answer)>,
 }
 
@@ -80,7 +81,7 @@ impl Cluster {
             },
             previous,
             reuses_objects: true,
-            backup_all_topics: true,
+            backup_all_topics: !self.selects_no_topics,
             join_wait: Duration::from_secs(1),
         };
         let backup = complete(take(self, &order))?;
@@ -172,4 +173,18 @@ fn a_topic_is_left_out_during_its_first_upload() {
 
     assert!(backup.is_consistent() && topic.left_out.is_some());
     assert_eq!(topic.partitions[0].cut, Offset(3)..Offset(3));
+}
+
+#[test]
+fn a_leaderless_partition_that_is_left_out_does_not_matter() {
+    let cluster = Cluster {
+        leaderless: Some(GroupId(1)),
+        selects_no_topics: true,
+        ..Cluster::default()
+    };
+    let backup = cluster.back_up(None).unwrap();
+
+    assert_eq!(backup.inconsistencies, [""; 0]);
+    assert!(backup.topics[&TopicId(1)].left_out.is_some());
+    assert_eq!(cluster.count(Step::PauseCommits), 1);
 }

@@ -4,15 +4,25 @@ use super::BucketArgs;
 use super::source::{bucket_failure, retried};
 use crate::failure::{Code, fail, require};
 use crate::time::format_time;
-use raftline_tiering::backup::{ListedBackup, list_backups, list_clusters};
-use raftline_tiering::bucket::Bucket;
+use raftline_shard::image::MetadataImage;
+use raftline_tiering::backup::catalog::Catalog;
+use raftline_tiering::backup::inspection::Findings;
+use raftline_tiering::backup::{self, Backup, ListedBackup, list_backups, list_clusters};
+use raftline_tiering::bucket::{Bucket, BucketError};
 use std::sync::Arc;
 
 /// The backup that the options select.
 pub(super) struct Choice {
-    pub backup: ListedBackup,
+    pub backup: Backup,
+    pub metadata: MetadataImage,
+    /// The damage that the old cluster had found.
+    pub marked: Findings,
+    /// The backups before it, newest first.
+    pub earlier: Vec<ListedBackup>,
     /// A later backup that was passed over because it is not consistent.
     pub skipped: Option<ListedBackup>,
+    /// The later backups that were passed over because an object of theirs, with this key, is missing or corrupt.
+    pub unreadable: Vec<(ListedBackup, String)>,
 }
 
 pub(super) async fn choose(bucket: &Arc<dyn Bucket>, args: &BucketArgs) -> anyhow::Result<Choice> {
@@ -31,10 +41,8 @@ pub(super) async fn choose(bucket: &Arc<dyn Bucket>, args: &BucketArgs) -> anyho
     };
 
     let allows_any = args.allow_inconsistent || args.backup.is_some();
-    let Some(&backup) = candidates
-        .iter()
-        .rfind(|backup| backup.is_consistent || allows_any)
-    else {
+    candidates.retain(|backup| backup.is_consistent || allows_any);
+    let Some(&best) = candidates.last() else {
         fail!(
             Code::InvalidState,
             "no consistent backup was found. To see why backup {} is not consistent, add --allow-inconsistent --dry-run",
@@ -42,10 +50,44 @@ pub(super) async fn choose(bucket: &Arc<dyn Bucket>, args: &BucketArgs) -> anyho
         );
     };
 
-    Ok(Choice {
-        backup,
-        skipped: (last != backup).then_some(last),
-    })
+    let mut unreadable = Vec::new();
+    loop {
+        let listed = candidates[candidates.len() - 1 - unreadable.len()];
+        let has_earlier = unreadable.len() + 1 < candidates.len();
+
+        match load(bucket, &listed).await {
+            Ok((backup, metadata, marked)) => {
+                return Ok(Choice {
+                    backup,
+                    metadata,
+                    marked,
+                    earlier: backups
+                        .into_iter()
+                        .rev()
+                        .filter(|other| other.id < listed.id)
+                        .collect(),
+                    skipped: (last != best).then_some(last),
+                    unreadable,
+                });
+            }
+            Err(BucketError::Missing { key } | BucketError::Corrupt { key }) if has_earlier => {
+                unreadable.push((listed, key));
+            }
+            Err(error) => return Err(bucket_failure(error)),
+        }
+    }
+}
+
+async fn load(
+    bucket: &Arc<dyn Bucket>,
+    listed: &ListedBackup,
+) -> Result<(Backup, MetadataImage, Findings), BucketError> {
+    let backup = retried(|| backup::load(bucket, listed)).await?;
+    let metadata = retried(|| backup::load_metadata(bucket, &backup)).await?;
+
+    let catalog = retried(|| Catalog::read(bucket, listed.cluster)).await?;
+    let marked = retried(|| catalog.findings(bucket, listed.id)).await?;
+    Ok((backup, metadata, marked))
 }
 
 /// Returns the backups of the `wanted` cluster, or of the only cluster that has any, oldest first.

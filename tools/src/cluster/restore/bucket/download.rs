@@ -1,5 +1,6 @@
 //! Downloads each partition's batches into one log.
 
+use super::damage::Damage;
 use super::plan::{PartitionPlan, Plans};
 use super::source::{Source, bucket_failure};
 use crate::output;
@@ -10,6 +11,7 @@ use raftline_executor::restore::{CutWriter, Restore, RestoredPartition};
 use raftline_proto::time::Timestamp;
 use raftline_storage::RealDisk;
 use raftline_tiering::bucket::BucketError;
+use raftline_tiering::inventory::Loss;
 use raftline_tiering::reader::RemoteLog;
 use std::cell::Cell;
 use std::path::Path;
@@ -34,6 +36,7 @@ pub(super) async fn all(
     staging: &Path,
     now: Timestamp,
     progress: &Progress,
+    damage: &mut Damage,
 ) -> anyhow::Result<usize> {
     let downloads = &Downloads {
         source,
@@ -48,7 +51,9 @@ pub(super) async fn all(
     let partitions = stream::iter(&mut restore.partitions).map(|partition| async move {
         let plan = &plans[&partition.record.group];
         let outcome = downloads.partition(partition, plan).await;
-        outcome.with_context(|| {
+        let group = partition.record.group;
+
+        outcome.map(|outcome| (group, outcome)).with_context(|| {
             format!(
                 "nothing was restored, because the download of {} failed",
                 partition.name
@@ -56,19 +61,26 @@ pub(super) async fn all(
         })
     });
 
-    let aborted: Vec<usize> = partitions
+    let outcomes: Vec<_> = partitions
         .buffer_unordered(PARTITIONS_AT_ONCE)
         .try_collect()
         .await?;
-    Ok(aborted.iter().sum())
+
+    let mut aborted = 0;
+    for (group, (markers, losses)) in outcomes {
+        aborted += markers;
+        damage.add(group, losses);
+    }
+    Ok(aborted)
 }
 
 impl Downloads<'_> {
+    /// Returns the number of abort markers at the log's end, and the records that were skipped.
     async fn partition(
         &self,
         partition: &mut RestoredPartition,
         plan: &PartitionPlan,
-    ) -> anyhow::Result<usize> {
+    ) -> anyhow::Result<(usize, Vec<Loss>)> {
         let mut writer = CutWriter::new(
             self.disk.clone(),
             self.staging,
@@ -82,24 +94,33 @@ impl Downloads<'_> {
         };
 
         let listings = stream::try_unfold(plan.cut.local_offsets(), |offsets| async move {
-            let blocks = remote
-                .blocks(&plan.stored, offsets.clone(), BLOCKS_LISTED_MAX)
-                .await?;
-            let rest = blocks.last().map(|last| last.up_to..offsets.end);
-            let listing = stream::iter(blocks).map(Ok::<_, BucketError>);
+            let extents = remote.extents(&plan.stored, offsets.clone()).await?;
+            let rest = extents.last().map(|last| last.offsets.end..offsets.end);
+            let listing = stream::iter(extents).map(Ok::<_, BucketError>);
             Ok::<_, BucketError>(rest.map(|rest| (listing, rest)))
         });
-        let reads = listings.try_flatten().map_ok(|block| remote.block(block));
+        let reads = listings
+            .try_flatten()
+            .map_ok(|extent| remote.salvage(extent));
 
+        let mut losses = Vec::new();
         let mut blocks = pin!(reads.try_buffered(BLOCKS_AT_ONCE));
-        while let Some(batches) = blocks.try_next().await.map_err(bucket_failure)? {
-            writer.append(&batches)?;
-            self.count(batches.iter().map(|(_, batch)| batch.len() as u64).sum());
+        while let Some(salvaged) = blocks.try_next().await.map_err(bucket_failure)? {
+            match salvaged {
+                Ok(batches) => {
+                    writer.append(&batches)?;
+                    self.count(batches.iter().map(|(_, batch)| batch.len() as u64).sum());
+                }
+                Err(loss) => {
+                    writer.skip(&loss.offsets, self.now)?;
+                    losses.push(loss);
+                }
+            }
         }
 
         let (log, aborted) = writer.finish(self.now)?;
         partition.source = Some(log);
-        Ok(aborted)
+        Ok((aborted, losses))
     }
 
     fn count(&self, bytes: u64) {
@@ -119,6 +140,3 @@ const PARTITIONS_AT_ONCE: usize = 8;
 
 /// The most blocks of one partition in memory. A block has up to 2 MiB, or one larger batch.
 const BLOCKS_AT_ONCE: usize = 8;
-
-/// The most blocks that are looked up in footers at a time.
-const BLOCKS_LISTED_MAX: usize = 64;

@@ -1,22 +1,25 @@
 //! Decides which records of each partition are downloaded, and which stay in the bucket.
 
 use super::BucketArgs;
-use super::source::{OTHER_BACKUP, Source, bucket_failure};
+use super::choice::Choice;
+use super::damage::Damage;
+use super::source::{OTHER_BACKUP, Source, bucket_failure, retried};
 use crate::failure::{Code, fail, require};
 use anyhow::Context;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use raftline_executor::restore::Cut;
-use raftline_proto::ids::{GroupId, Offset, PartitionIndex};
+use raftline_proto::ids::{GroupId, Offset, PartitionIndex, Term};
 use raftline_proto::limits::MANIFEST_ROWS_MAX;
 use raftline_proto::manifest::Manifest;
 use raftline_shard::controller::internal_topics::{GROUPS, SHARES, TRANSACTIONS};
-use raftline_shard::image::{MetadataImage, TopicImage};
+use raftline_shard::image::TopicImage;
 use raftline_shard::topic_configs::machines::machine_of;
 use raftline_shard::topic_configs::tables::is_table;
 use raftline_shard::topic_configs::tiers::may_leave_disk;
-use raftline_tiering::backup::Backup;
+use raftline_tiering::backup::{self, PartitionBackup};
 use raftline_tiering::bucket::BucketError;
 use raftline_tiering::folder::Folder;
+use raftline_tiering::inventory::{Lookup, Loss};
 use raftline_tiering::reader::RemoteLog;
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -30,7 +33,7 @@ pub(super) struct PartitionPlan {
     pub topic: Arc<TopicImage>,
     pub folder: Folder,
     pub cut: Cut,
-    /// The backup's manifest, which covers the cut.
+    /// The backup's manifest, which covers the cut. If that is damaged, an earlier one, which covers a part or nothing.
     pub stored: Manifest,
 }
 
@@ -47,15 +50,27 @@ impl PartitionPlan {
     }
 }
 
-/// Plans all partitions from their manifests, without reading any batch.
+/// Plans all partitions from their manifests, and looks up their objects, without reading any batch.
 pub(super) async fn read_all(
     source: &Source,
-    backup: &Backup,
-    old: &MetadataImage,
+    choice: &Choice,
     args: &BucketArgs,
+    damage: &mut Damage,
 ) -> anyhow::Result<Plans> {
+    let topics = &choice.metadata.topics;
+    if let Some(name) = args
+        .exclude
+        .iter()
+        .find(|name| topics.named(name).is_none())
+    {
+        fail!(
+            Code::NotFound,
+            "--exclude names the topic {name}, which the backup does not have"
+        );
+    }
+
     let mut partitions = Vec::new();
-    for topic in old.topics.iter() {
+    for topic in topics.iter() {
         for (index, record) in (0..).map(PartitionIndex).zip(&topic.partitions) {
             partitions.push((topic, index, record.group));
         }
@@ -69,42 +84,75 @@ pub(super) async fn read_all(
                 partition,
             },
         };
-        let plan = read(&remote, backup, topic, args).await;
+        let plan = read(&remote, choice, topic, args).await;
         plan.map(|plan| (group, plan))
             .with_context(|| format!("{}/{partition} cannot be restored", topic.name))
     });
-    reads
+    let planned: Vec<_> = reads
         .buffer_unordered(MANIFEST_READS_MAX)
         .try_collect()
-        .await
+        .await?;
+
+    let mut plans = Plans::new();
+    for (group, (plan, losses)) in planned {
+        damage.add(group, losses);
+        plans.insert(group, plan);
+    }
+    Ok(plans)
 }
 
 async fn read(
     remote: &RemoteLog<'_, Source>,
-    backup: &Backup,
+    choice: &Choice,
     topic: &Arc<TopicImage>,
     args: &BucketArgs,
-) -> anyhow::Result<PartitionPlan> {
-    let Some(part) = backup.partition(remote.folder) else {
+) -> anyhow::Result<(PartitionPlan, Vec<Loss>)> {
+    let Some(mut part) = choice.backup.partition(remote.folder).cloned() else {
         fail!(
             Code::CorruptData,
             "the backup lacks the partition. {OTHER_BACKUP}"
         );
     };
 
-    let stored = match part.manifest {
-        Some(chunk) => remote.manifest(chunk).await.map_err(bucket_failure)?,
-        None => Manifest::default(),
-    };
+    if args.exclude.contains(&topic.name) {
+        part.cut.start = part.cut.end;
+        part.manifest = None;
+    }
 
+    let (stored, mut losses) = manifest_of(remote, choice, &part)
+        .await
+        .map_err(bucket_failure)?;
     let is_covered = stored
         .offsets()
         .is_some_and(|rows| rows.start <= part.cut.start && part.cut.end <= rows.end);
     require!(
-        is_covered || part.cut.is_empty(),
+        is_covered || part.cut.is_empty() || !losses.is_empty(),
         Code::CorruptData,
-        "the backup's manifest lacks some records. {OTHER_BACKUP}"
+        "the backup's manifest lacks some records. To restore the other topics, add --exclude {}",
+        topic.name
     );
+
+    let listed = RemoteLog {
+        source: &remote.source.0,
+        folder: remote.folder,
+    };
+    let suspects = choice
+        .marked
+        .losses
+        .get(&remote.folder)
+        .map_or(&[][..], Vec::as_slice);
+    let mut inventory =
+        retried(|| listed.inventory(&stored, &part.cut, Lookup::Listing, suspects)).await;
+
+    // A transfer can corrupt a page, and a loss that is reported here stays in the report.
+    if inventory
+        .as_ref()
+        .is_ok_and(|found| !found.losses.is_empty())
+    {
+        inventory =
+            retried(|| listed.inventory(&stored, &part.cut, Lookup::Listing, suspects)).await;
+    }
+    losses.extend(inventory.map_err(bucket_failure)?.losses);
 
     let mut cut = Cut {
         term: part.term.max(stored.revision.term),
@@ -119,18 +167,76 @@ async fn read(
         cut.link = part.link;
     }
 
-    if may_leave_disk(&topic.configs) && !args.download_all {
+    // Consumers would wait for ever at a lost object, so a damaged partition is downloaded whole.
+    if may_leave_disk(&topic.configs) && !args.download_all && losses.is_empty() {
         cut.remote = remote_part(remote, &stored, &cut.offsets)
             .await
             .map_err(bucket_failure)?;
     }
 
-    Ok(PartitionPlan {
+    let plan = PartitionPlan {
         topic: Arc::clone(topic),
         folder: remote.folder,
         cut,
         stored,
-    })
+    };
+    Ok((plan, losses))
+}
+
+/// Reads a partition's manifest. If it is damaged, returns that of an earlier backup, and the loss of the later records.
+async fn manifest_of(
+    remote: &RemoteLog<'_, Source>,
+    choice: &Choice,
+    part: &PartitionBackup,
+) -> Result<(Manifest, Vec<Loss>), BucketError> {
+    let Some(chunk) = part.manifest else {
+        return Ok((Manifest::default(), Vec::new()));
+    };
+    let mut loss = match remote.manifest(chunk).await {
+        Ok(manifest) => return Ok((manifest, Vec::new())),
+        Err(error) => Loss::of(error, chunk, part.cut.clone())?,
+    };
+
+    let mut tried = chunk;
+    for listed in choice.earlier.iter().take(EARLIER_BACKUPS_MAX) {
+        let Ok(earlier) = retried(|| backup::load(&remote.source.0, listed)).await else {
+            continue;
+        };
+
+        // After an unsafe recovery, an earlier backup can have other records at the same offsets.
+        let usable = earlier
+            .partition(remote.folder)
+            .filter(|earlier| earlier.term >= recovery_term(choice, remote.folder));
+        let Some(chunk) = usable.and_then(|earlier| earlier.manifest) else {
+            break;
+        };
+
+        if chunk != tried
+            && let Ok(manifest) = remote.manifest(chunk).await
+        {
+            let end = manifest.offsets().map_or(part.cut.start, |rows| rows.end);
+            loss.offsets.start = end.clamp(part.cut.start, part.cut.end);
+
+            let losses = if loss.offsets.is_empty() {
+                Vec::new()
+            } else {
+                vec![loss]
+            };
+            return Ok((manifest, losses));
+        }
+        tried = chunk;
+    }
+
+    Ok((Manifest::default(), vec![loss]))
+}
+
+fn recovery_term(choice: &Choice, folder: Folder) -> Term {
+    let topic = choice.metadata.topics.get(folder.topic);
+    let partition = topic.and_then(|topic| topic.partitions.get(folder.partition.0 as usize));
+
+    partition
+        .and_then(|partition| partition.recovery())
+        .map_or(Term::ZERO, |recovery| recovery.term)
 }
 
 fn holds_state(topic: &TopicImage) -> bool {
@@ -167,3 +273,6 @@ async fn remote_part(
 
 /// The most manifests that are read at the same time.
 const MANIFEST_READS_MAX: usize = 32;
+
+/// The most backups that are searched for an intact manifest of one partition.
+const EARLIER_BACKUPS_MAX: usize = 64;

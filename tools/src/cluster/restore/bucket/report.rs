@@ -1,19 +1,25 @@
 //! Describes a restore from a bucket, as text and as JSON.
 
+use super::choice::Choice;
+use super::damage::{Damage, LostRange};
 use super::plan::{PartitionPlan, Plans};
 use crate::cluster::restore::regions::MissingSlots;
-use crate::cluster::restore::{FEW_BROKERS_NOTE, numbers};
+use crate::cluster::restore::{FEW_BROKERS_NOTE, RANGES_SHOWN_MAX, numbers, retention_lines};
 use crate::output;
 use crate::time::format_time;
 use raftline_executor::restore::{Restore, RestoredPartition};
 use raftline_shard::controller::internal_topics::TRANSACTIONS;
-use raftline_tiering::backup::{Backup, ListedBackup};
+use raftline_shard::topic_configs::Cleanup;
 use serde_json::{Value, json};
+use std::collections::BTreeMap;
 
 /// The outcome of a restore or a dry run.
 pub(super) struct Report<'a> {
-    pub backup: &'a Backup,
-    pub skipped: Option<ListedBackup>,
+    pub choice: &'a Choice,
+    pub excluded: &'a [String],
+    pub damage: &'a Damage,
+    /// The former `retention.ms` of the topics that keep their records now.
+    pub lifted: &'a BTreeMap<String, i64>,
     pub restore: &'a Restore,
     pub plans: &'a Plans,
     /// `None` in a dry run, which reads no records.
@@ -29,7 +35,7 @@ pub(super) struct Repairs {
 
 impl Report<'_> {
     pub(super) fn lines(&self) -> Vec<String> {
-        let backup = self.backup;
+        let backup = &self.choice.backup;
         let mut lines: Vec<String> = self
             .restore
             .partitions
@@ -51,7 +57,7 @@ impl Report<'_> {
             ));
         }
 
-        if let Some(later) = self.skipped {
+        if let Some(later) = self.choice.skipped {
             lines.push(format!(
                 "Backup {} of {} is newer, but not consistent. To use it, add --allow-inconsistent",
                 later.id,
@@ -59,6 +65,22 @@ impl Report<'_> {
             ));
         }
 
+        for (later, key) in &self.choice.unreadable {
+            lines.push(format!(
+                "LOST: the changes in backup {} of {}, because {key} is missing or corrupt",
+                later.id,
+                format_time(later.time.0)
+            ));
+        }
+
+        for partition in &self.restore.partitions {
+            lines.extend(self.loss_lines(partition));
+        }
+        lines.extend(retention_lines(self.lifted));
+
+        for topic in self.excluded {
+            lines.push(format!("{topic} is EMPTY, because of --exclude"));
+        }
         for (topic, reason) in self.left_out() {
             lines.push(format!(
                 "{topic} is EMPTY, because the backup left it out: {}",
@@ -88,7 +110,7 @@ impl Report<'_> {
     }
 
     pub(super) fn document(&self) -> Value {
-        let backup = self.backup;
+        let backup = &self.choice.backup;
         let repairs = self.repairs.as_ref();
         let partitions: Value = self
             .restore
@@ -109,13 +131,16 @@ impl Report<'_> {
                 "id": backup.id.to_string(),
                 "cluster_id": backup.cluster.to_string(),
                 "time_ms": backup.time.0,
-                "consistent": backup.is_consistent(),
+                "consistent": backup.is_consistent() && self.damage.is_empty(),
                 "inconsistencies": backup.inconsistencies,
             },
-            "skipped_backup": self.skipped.map(|later| later.id.to_string()),
+            "skipped_backup": self.choice.skipped.map(|later| later.id.to_string()),
             "cluster_name": self.restore.cluster_name,
             "partitions": partitions,
             "left_out": left_out,
+            "excluded": self.excluded,
+            "unreadable_backups": self.choice.unreadable.iter().map(|(later, _)| later.id.to_string()).collect::<Value>(),
+            "lifted_retention": self.lifted,
             "download_bytes": self.total(PartitionPlan::download_bytes),
             "remote_bytes": self.total(PartitionPlan::remote_bytes),
             "needs_bucket": self.needs_bucket(),
@@ -146,7 +171,8 @@ impl Report<'_> {
     }
 
     fn partition_document(&self, partition: &RestoredPartition) -> Value {
-        let cut = &self.plans[&partition.record.group].cut;
+        let PartitionPlan { cut, folder, .. } = &self.plans[&partition.record.group];
+        let lost = |LostRange { offsets, loss }: &LostRange| json!({ "from": offsets.start.0, "up_to": offsets.end.0, "key": folder.key_of(loss.chunk.object) });
 
         json!({
             "partition": partition.name,
@@ -155,12 +181,50 @@ impl Report<'_> {
             "start_offset": cut.offsets.start.0,
             "local_start_offset": cut.local_offsets().start.0,
             "end_offset": cut.offsets.end.0,
+            "lost": self.damage.of(partition.record.group).iter().map(lost).collect::<Value>(),
         })
+    }
+
+    fn loss_lines(&self, partition: &RestoredPartition) -> Vec<String> {
+        let plan = &self.plans[&partition.record.group];
+        let ranges = self.damage.of(partition.record.group);
+        let mut lines = Vec::new();
+
+        for LostRange { offsets, loss } in ranges.iter().take(RANGES_SHOWN_MAX) {
+            lines.push(format!(
+                "LOST: offsets {} up to {} of {}, because {} is {}",
+                offsets.start,
+                offsets.end,
+                partition.name,
+                plan.folder.key_of(loss.chunk.object),
+                if loss.is_corrupt {
+                    "corrupt"
+                } else {
+                    "missing"
+                }
+            ));
+        }
+
+        if ranges.len() > RANGES_SHOWN_MAX {
+            lines.push(format!(
+                "LOST: further offsets of {} (see `-o json`)",
+                partition.name
+            ));
+        }
+        if !ranges.is_empty() && Cleanup::of(&plan.topic.configs).compacts() {
+            lines.push(format!(
+                "DELETED KEYS MAY REAPPEAR in {}, and others may have old values",
+                partition.name
+            ));
+        }
+
+        lines
     }
 
     /// Returns the topics whose records are lost, each with the reason, by name.
     fn left_out(&self) -> Vec<(&str, &str)> {
         let topics = self
+            .choice
             .backup
             .topics
             .values()

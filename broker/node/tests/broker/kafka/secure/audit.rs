@@ -367,6 +367,8 @@ async fn requests_that_write_to_the_bucket_are_audited() {
     for (method, message) in [
         ("CreateBackup", Vec::new()),
         ("CleanBucket", Vec::new()),
+        ("AdoptBucket", Vec::new()),
+        ("ConfigureBackups", Vec::new()),
         ("VerifyBucket", repair.encode_to_vec()),
     ] {
         let path = format!("raftline.backups.v1.Backups/{method}");
@@ -374,7 +376,13 @@ async fn requests_that_write_to_the_bucket_are_audited() {
     }
 
     let recorded = events(&secured).await;
-    for action in ["create-backup", "clean-bucket", "repair-bucket"] {
+    for action in [
+        "create-backup",
+        "clean-bucket",
+        "repair-bucket",
+        "adopt-bucket",
+        "configure-backups",
+    ] {
         let matching = recorded.iter().filter(|event| event["action"] == action);
         assert_eq!(matching.count(), 1, "{action}");
     }

@@ -797,9 +797,11 @@ async fn every_backup_method_requires_its_permissions() {
 
     for path in methods(include_str!("../../../../../../proto/proto/backups.proto")) {
         let (permissions, message) = match path.rsplit('/').next().unwrap() {
-            "ListBackups" | "DescribeBackup" | "DescribeBucket" | "DescribeTopicRestore" => {
-                ("describe cluster", Vec::new())
-            }
+            "ListBackups"
+            | "DescribeBackup"
+            | "DescribeBucket"
+            | "DescribeTopicRestore"
+            | "DescribeBackupSettings" => ("describe cluster", Vec::new()),
             "RestoreTopic" => ("alter cluster, read topic:t", restore.encode_to_vec()),
             _ => ("alter cluster", Vec::new()),
         };

@@ -1,0 +1,281 @@
+//! Makes a bucket the cluster's own: by itself if the cluster has none, and otherwise at an operator's request.
+
+use super::comparison::{Answers, Comparison};
+use super::warnings::{first_failure, named, split_cause};
+use super::{Memory, Verdict};
+use crate::backups::host::Host;
+use crate::backups::limits::{ADOPTION_RETRY_PAUSE, SURVEY_WAIT};
+use crate::backups::{BackupError, Destination};
+use crate::inquiry::survey::Origin;
+use futures_util::{StreamExt, stream};
+use raftline_proto::backup_api as api;
+use raftline_proto::backups::BucketId;
+use raftline_proto::ids::{GroupId, Offset};
+use raftline_tiering::backup::cut::{BackupHost, Interruption};
+use raftline_tiering::backup::inspection::Findings;
+use raftline_tiering::bucket::Bucket;
+use raftline_tiering::cleanup::CleanupHost;
+use raftline_tiering::folder::Folder;
+use raftline_tiering::inventory::{Inventory, Lookup};
+use raftline_tiering::limits::{CAUSES_MAX, INSPECTIONS_AT_ONCE};
+use raftline_tiering::reader::RemoteLog;
+use std::sync::Arc;
+
+/// The outcome of comparing the controller's bucket with the manifests of all partitions.
+#[derive(Default)]
+struct Holdings {
+    has_uploads: bool,
+    missing_objects: u64,
+    /// The first few ranges of records that no replica has either, for people.
+    losses: Vec<String>,
+    /// A partition whose leader did not answer.
+    unknown: Option<String>,
+    /// Whether the bucket has uploads that this cluster's logs do not know.
+    has_later_uploads: bool,
+}
+
+impl Host<'_> {
+    /// Adopts the bucket of most brokers, if that loses nothing. Earlier uploads may be in the bucket of any broker, so a
+    /// cluster that has some needs all brokers to agree.
+    pub(super) async fn adopt_first_bucket(
+        &self,
+        memory: &mut Memory,
+        answers: &Answers,
+        comparison: &Comparison,
+    ) -> Result<Verdict, BackupError> {
+        let node = self.service.node;
+        let Some(sighting) = answers
+            .sighting(node)
+            .filter(|_| comparison.sharing.contains(&node))
+        else {
+            let cause = format!(
+                "the controller, broker {node}, does not use the bucket of the other brokers"
+            );
+            return Ok(Verdict::Undecided(cause));
+        };
+
+        // Below feature level 17, only the bucket remembers that it was adopted.
+        let marker = sighting.markers.last().copied().map(BucketId);
+        let was_adopted = marker.is_some() && comparison.apart.is_empty();
+
+        if !was_adopted {
+            if let Some((cause, retry_at)) = &memory.refusal
+                && self.now().monotonic < *retry_at
+            {
+                return Ok(Verdict::Refused(cause.clone()));
+            }
+
+            let holdings = self.holdings().await?;
+            if let Some(cause) = refusal(&holdings, answers, comparison) {
+                memory.refusal = Some((
+                    cause.clone(),
+                    self.service.clock.after(ADOPTION_RETRY_PAUSE),
+                ));
+                return Ok(Verdict::Refused(cause));
+            }
+            if let Some(partition) = holdings.unknown {
+                return Ok(Verdict::Undecided(format!(
+                    "{partition} has no leader, so its objects cannot be checked"
+                )));
+            }
+            if holdings.has_uploads && !comparison.is_unanimous {
+                let cause = "not all brokers have confirmed the bucket yet. Start those that are down, or remove them";
+                return Ok(Verdict::Undecided(cause.to_owned()));
+            }
+        }
+
+        self.establish(memory, marker).await?;
+        Ok(Verdict::Agreed)
+    }
+
+    /// Adopts the bucket of the running brokers under a new id, so that its earlier owner stops writing to it.
+    pub(in crate::backups) async fn adopt_bucket(
+        &self,
+        accept_loss: bool,
+    ) -> Result<api::AdoptBucketResponse, BackupError> {
+        let service = self.service;
+        let mut memory = self.memory().await?;
+
+        memory.question.search.is_adopting = true;
+        memory.search_again(self.now().monotonic);
+        let answers = self
+            .gather(&mut memory, service.clock.after(SURVEY_WAIT))
+            .await;
+        let comparison = answers.compare(&memory.question.search);
+        memory.question.search.is_adopting = false;
+
+        let refuse = |cause: String| {
+            BackupError::Invalid(format!("the bucket was not adopted, because {cause}"))
+        };
+        if let Some(cause) = disagreement(&answers, &comparison) {
+            return Err(refuse(cause));
+        }
+
+        let holdings = self.holdings().await?;
+        if !accept_loss && let Some(cause) = holdings.risk(memory.is_copy) {
+            return Err(refuse(format!(
+                "{cause}. To continue regardless, add --accept-loss"
+            )));
+        }
+
+        memory
+            .excluded
+            .retain(|node| !comparison.sharing.contains(node));
+        let id = self.establish(&mut memory, None).await?;
+        memory.is_copy = false;
+        memory.question.origin = Some(Origin::Original);
+        Box::pin(self.survey(&mut memory)).await;
+
+        let guard = service.tiering.guard().ok_or_else(|| service.no_bucket())?;
+        let folder = guard.folder()?;
+        for earlier in folder.list().await?.markers {
+            if earlier != id {
+                folder.delete_marker(earlier).await?;
+            }
+        }
+
+        Ok(api::AdoptBucketResponse {
+            url: service.destination()?.options.location.to_string(),
+            missing_objects: holdings.missing_objects,
+            losses: holdings.losses,
+            ..<_>::default()
+        })
+    }
+
+    /// Writes a marker unless there is one, and then makes its id the cluster's.
+    async fn establish(
+        &self,
+        memory: &mut Memory,
+        marker: Option<BucketId>,
+    ) -> Result<BucketId, BackupError> {
+        let guard = self
+            .service
+            .tiering
+            .guard()
+            .ok_or_else(|| self.service.no_bucket())?;
+        let id = marker.unwrap_or_else(|| BucketId(rand::random()));
+        if marker.is_none() {
+            guard.folder()?.put_marker(id).await?;
+        }
+
+        self.store_conclusions(memory, Some(id)).await?;
+        memory.refusal = None;
+        Ok(id)
+    }
+
+    async fn holdings(&self) -> Result<Holdings, BackupError> {
+        let Destination { bucket, .. } = self.service.destination()?;
+        let image = self.confirmed_image().await.ok_or(Interruption::Deposed)?;
+        let bucket = &bucket;
+
+        let mut inventories = stream::iter(self.service.uploaded_partitions(&image))
+            .map(|(folder, group)| async move {
+                (folder, group, self.inventory(bucket, folder, group).await)
+            })
+            .buffer_unordered(INSPECTIONS_AT_ONCE);
+
+        let mut holdings = Holdings::default();
+        let mut lost = Findings::default();
+
+        while let Some((folder, group, inventory)) = inventories.next().await {
+            let Some((mut inventory, local_start)) = inventory? else {
+                holdings.unknown = Some(self.service.view.name_of(group));
+                continue;
+            };
+
+            holdings.has_uploads |= inventory.objects > 0;
+            holdings.has_later_uploads |= inventory.has_later_uploads;
+            holdings.missing_objects += inventory.losses.len() as u64;
+
+            inventory
+                .losses
+                .retain(|loss| loss.offsets.start < local_start);
+            if lost.losses.len() < CAUSES_MAX {
+                lost.add_losses(folder, inventory.losses);
+            }
+        }
+
+        holdings.losses = lost.describe(|id| Some(image.topics.get(id)?.name.clone()));
+        Ok(holdings)
+    }
+
+    /// Looks up a partition's objects, and also returns its local start offset. Returns `None` if it has no leader.
+    async fn inventory(
+        &self,
+        bucket: &Arc<dyn Bucket>,
+        folder: Folder,
+        group: GroupId,
+    ) -> Result<Option<(Inventory, Offset)>, BackupError> {
+        let Some(live) = Box::pin(self.live_partition(group)).await else {
+            return Ok(None);
+        };
+
+        let remote = RemoteLog {
+            source: bucket,
+            folder,
+        };
+        let offsets = live.manifest.start_offset..Offset(u64::MAX);
+        let inventory = remote
+            .inventory(&live.manifest, &offsets, Lookup::Listing, &[])
+            .await?;
+        Ok(Some((inventory, live.manifest.local_start)))
+    }
+}
+
+impl Holdings {
+    /// Returns the reason why adopting the bucket may lose records.
+    fn risk(&self, is_copy: bool) -> Option<String> {
+        if let Some(loss) = self.losses.first() {
+            return Some(format!(
+                "it lacks records that no replica has: {loss}. Copy the old bucket's objects into it"
+            ));
+        }
+        if is_copy && self.has_later_uploads {
+            let cause = "the original cluster has uploaded records since this one was copied, and the clean-up would \
+                delete them. Give a test system a bucket of its own";
+            return Some(cause.to_owned());
+        }
+
+        let partition = self.unknown.as_ref()?;
+        Some(format!(
+            "{partition} has no leader, so its objects cannot be checked"
+        ))
+    }
+}
+
+/// Returns the reason why a first bucket needs an operator.
+fn refusal(holdings: &Holdings, answers: &Answers, comparison: &Comparison) -> Option<String> {
+    if holdings.has_uploads && !comparison.apart.is_empty() {
+        return Some(split_cause(answers, comparison));
+    }
+
+    (holdings.missing_objects > 0).then(|| {
+        "the brokers' bucket lacks objects that the cluster has uploaded. Correct --bucket, or run `raftline bucket \
+         adopt` to keep this bucket and upload them again"
+            .to_owned()
+    })
+}
+
+/// Returns the reason why the running brokers do not all share one bucket.
+fn disagreement(answers: &Answers, comparison: &Comparison) -> Option<String> {
+    if !answers.outdated.is_empty() {
+        return Some(format!(
+            "an older version runs on {}. Finish the upgrade",
+            named(&answers.outdated)
+        ));
+    }
+    if !comparison.without_bucket.is_empty() {
+        return Some(format!(
+            "{} started without --bucket",
+            named(&comparison.without_bucket)
+        ));
+    }
+    if !comparison.apart.is_empty() {
+        return Some(split_cause(answers, comparison));
+    }
+    if let Some(failure) = first_failure(answers) {
+        return Some(failure);
+    }
+
+    (!comparison.has_majority).then(|| "most brokers are down".to_owned())
+}

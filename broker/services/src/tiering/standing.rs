@@ -1,0 +1,91 @@
+//! This broker's knowledge of the cluster's bucket and backup settings. It comes from the controller's last question,
+//! which also works below feature level 17, and from the metadata until there is one.
+
+use crate::inquiry::survey::{Origin, Question};
+use crate::local_node::LocalNode;
+use raftline_engine::view::NodeView;
+use raftline_identity::Identity;
+use raftline_proto::backups::{BackupSettings, BackupState, BucketId};
+use raftline_proto::ids::NodeId;
+use std::sync::Arc;
+use tokio::sync::watch;
+
+/// The conclusions of the controller, as far as they have reached this broker.
+pub(super) struct Standing {
+    pub(super) identity: Arc<Identity>,
+    pub(super) view: Arc<NodeView>,
+    /// `None` without a bucket.
+    own_options: Option<BackupSettings>,
+    pub(super) question: watch::Sender<Option<Question>>,
+}
+
+impl Standing {
+    pub(super) fn new(node: &LocalNode, own_options: Option<BackupSettings>) -> Self {
+        Self {
+            identity: Arc::clone(&node.identity),
+            view: Arc::clone(&node.view),
+            own_options,
+            question: watch::Sender::new(None),
+        }
+    }
+
+    /// Returns the id of the cluster's bucket, if it has adopted one.
+    pub(super) fn bucket(&self) -> Option<BucketId> {
+        match &*self.question.borrow() {
+            Some(question) => question.search.marker.map(BucketId),
+            None => self.view.image().backups.bucket,
+        }
+    }
+
+    /// Returns the state of backups, with this broker's current options.
+    pub(super) fn state(&self) -> BackupState {
+        let mut state = BackupState::clone(&self.view.image().backups);
+        state.bucket = self.bucket();
+
+        if let Some(question) = &*self.question.borrow() {
+            let options = question.backup_options.iter();
+            state.options = options
+                .map(|(node, options)| (NodeId(*node), options.0))
+                .collect();
+        }
+        if let Some(options) = self.own_options {
+            state.options.insert(self.identity.node(), options);
+        }
+
+        state
+    }
+
+    /// Adopts the conclusions in a question, unless a later controller has asked one.
+    pub(super) async fn accept(&self, question: Question) {
+        let known_term = self.question.borrow().as_ref().map(|known| known.term);
+        if known_term > Some(question.term) {
+            return;
+        }
+
+        // Writes wait for the question, and then depend on the mark.
+        if let Some(origin) = question.origin {
+            self.note_origin(origin).await;
+        }
+
+        let settings = self.state().settings();
+        self.question.send_replace(Some(question));
+        if self.state().settings() != settings {
+            self.view.changed();
+        }
+    }
+
+    async fn note_origin(&self, origin: Origin) {
+        if self.identity.is_marked_as_copy() == (origin == Origin::Copy) {
+            return;
+        }
+
+        let identity = Arc::clone(&self.identity);
+        let write = move || match origin {
+            Origin::Copy => identity.mark_as_copy(),
+            Origin::Original => identity.clear_copy_mark(),
+        };
+        if let Ok(Err(error)) = tokio::task::spawn_blocking(write).await {
+            tracing::warn!(%error, "failed to record whether this cluster is a copy");
+        }
+    }
+}

@@ -1,0 +1,71 @@
+//! Keeps the records that a restore has skipped in the marks of its backup, so that any broker can report them.
+
+use super::{TopicRestores, plan};
+use crate::backups::BackupError;
+use raftline_proto::links::TopicRestore;
+use raftline_tiering::backup::BackupId;
+use raftline_tiering::backup::catalog::{Catalog, store_marks};
+use raftline_tiering::backup::inspection::Findings;
+use raftline_tiering::folder::{ChunkSource, Folder};
+use raftline_tiering::inventory::Loss;
+
+impl TopicRestores {
+    /// Fails if this broker's bucket is not the cluster's, in which every object would look lost.
+    pub(super) async fn mark_loss(
+        &self,
+        restore: &TopicRestore,
+        folder: Folder,
+        loss: Loss,
+    ) -> Result<(), BackupError> {
+        let bucket = self.bucket()?;
+        self.tiering
+            .guard()
+            .ok_or_else(|| self.no_bucket())?
+            .verify()
+            .await?;
+
+        let backups = Catalog::read(bucket, restore.cluster).await?.backups();
+        let listed = plan::find_backup(&backups, &restore.backup)?;
+
+        let mut findings = Findings::default();
+        findings.add_losses(folder, vec![loss]);
+        store_marks(bucket, restore.cluster, (listed.id, listed.time), &findings).await?;
+        Ok(())
+    }
+
+    /// Describes the known damage among the offsets of a restore, under the topic's new name.
+    pub(super) async fn losses(
+        &self,
+        restore: &TopicRestore,
+        name: &str,
+    ) -> Result<Vec<String>, BackupError> {
+        let Some(id) = BackupId::parse(&restore.backup) else {
+            return Ok(Vec::new());
+        };
+        let bucket = self.bucket()?;
+        let chunks = self.chunks()?;
+        let marked = Catalog::read(bucket, restore.cluster)
+            .await?
+            .findings(bucket, id)
+            .await?;
+
+        let mut findings = Findings::default();
+        for (folder, losses) in marked.losses {
+            let offsets = restore.offsets.get(folder.partition.0 as usize);
+            let Some(offsets) = offsets.filter(|_| folder.topic == restore.source) else {
+                continue;
+            };
+
+            for loss in losses {
+                // An operator may have put the object back since it was marked.
+                let is_needed =
+                    loss.offsets.start < offsets.end && offsets.start < loss.offsets.end;
+                if is_needed && chunks.chunk(folder, loss.chunk).await.is_err() {
+                    findings.add_losses(folder, vec![loss]);
+                }
+            }
+        }
+
+        Ok(findings.describe(|_| Some(name.to_owned())))
+    }
+}
