@@ -38,6 +38,7 @@ USER = "testkey"
 SECRET = "testsecret"
 REGION = "us-east-1"
 TIMEOUT = 60
+PIECE_BYTES = 64 << 10
 
 # `lose` stores an upload, but reports a failure. `corrupt` changes the bytes of downloaded objects.
 Fault = Literal["fail", "hang", "lose", "corrupt"]
@@ -134,9 +135,9 @@ class ObjectStore(abc.ABC):
             return http.client.HTTPSConnection("127.0.0.1", port or self.port, timeout=TIMEOUT, context=ssl.create_default_context(cafile=self.ca))
         return http.client.HTTPConnection("127.0.0.1", port or self.port, timeout=TIMEOUT)
 
-    def request(self, method: str, resource: str, query: tuple[tuple[str, str], ...] = (), body: bytes = b"", port: int | None = None) -> tuple[int, bytes]:
+    def request(self, method: str, resource: str, query: tuple[tuple[str, str], ...] = (), body: bytes = b"", port: int | None = None, extra: dict[str, str] | None = None) -> tuple[int, bytes]:
         path = urllib.parse.quote(f"{self.root}/{resource}")
-        headers = self.signed_headers(method, path, sorted(query), body)
+        headers = self.signed_headers(method, path, sorted(query), body) | (extra or {})
 
         with contextlib.closing(self.connect(port)) as connection:
             connection.request(method, f"{path}?{urllib.parse.urlencode(query)}".rstrip("?"), body, headers)
@@ -279,6 +280,9 @@ class Proxy(http.server.ThreadingHTTPServer):
         self.fault: Fault | None = None
         # While it is clear, the requests that met the fault `hang` wait.
         self.released = threading.Event()
+        # The bytes per second that all connections share.
+        self.rate: int | None = None
+        self.link = threading.Lock()
 
     def __enter__(self) -> Self:
         threading.Thread(target=self.serve_forever, daemon=True).start()
@@ -293,6 +297,12 @@ class Proxy(http.server.ThreadingHTTPServer):
 
     def count(self, method: str) -> int:
         return sum(found == method for found, _ in self.requests)
+
+    def carry(self, size: int) -> None:
+        """Occupies the slow link for as long as this many bytes need."""
+        if rate := self.rate:
+            with self.link:
+                time.sleep(size / rate)
 
     @contextlib.contextmanager
     def faulty(self, fault: Fault) -> Iterator[None]:
@@ -320,9 +330,13 @@ class ProxyConnection(http.server.BaseHTTPRequestHandler):
 
     def forward(self) -> None:
         length = int(self.headers.get("Content-Length", 0))
-        body = self.rfile.read(length)
-        if len(body) < length:
-            raise ConnectionError("the request is incomplete")
+        body = bytearray()
+        while len(body) < length:
+            piece = self.rfile.read(min(PIECE_BYTES, length - len(body)))
+            if not piece:
+                raise ConnectionError("the request is incomplete")
+            self.server.carry(len(piece))
+            body += piece
 
         fault = self.server.fault
         self.server.requests.append((self.command, self.path))
@@ -346,7 +360,10 @@ class ProxyConnection(http.server.BaseHTTPRequestHandler):
             else:
                 self.send_header(name, value)
         self.end_headers()
-        self.wfile.write(data)
+        for start in range(0, len(data), PIECE_BYTES):
+            piece = data[start : start + PIECE_BYTES]
+            self.server.carry(len(piece))
+            self.wfile.write(piece)
 
     do_GET = do_HEAD = do_PUT = do_POST = do_DELETE = forward
 

@@ -64,13 +64,16 @@ def idle_partitions() -> None:
         site.ok("backup create")
         proxy.requests.clear()
 
-        # Neither backups, elections, restarts nor local reads touch a partition's objects.
-        site.ok("backup create")
+        # Neither periodic backups, elections, restarts nor local reads touch a partition's objects.
+        count = len(site.json("backup list"))
+        site.ok("backup configure --interval 1s")
         site.restart_all()
         site.wait_until_healthy()
         site.wait_for_upload()
         site.check([COUNT - 1], COUNT - 1)
-        site.ok("backup create")
-
-        assert proxy.count("PUT") >= 2
+        eventually(lambda: len(site.json("backup list")) >= count + 3)
         same([request for request in proxy.requests if "topics" in request[1]], [])
+
+        # A requested backup looks up the objects, but neither reads nor writes records.
+        site.ok("backup create")
+        same([request for request in proxy.requests if "topics" in request[1] and (request[0] != "GET" or ".batches" in request[1])], [])

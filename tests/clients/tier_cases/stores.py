@@ -1,7 +1,7 @@
 """The behaviour that depends on the kind of store."""
 
 from link_cases.sites import eventually, same
-from object_stores import BUCKET, SECRET, Azurite, MinIO, ObjectStore, corrupted
+from object_stores import BUCKET, SECRET, Azurite, MinIO, ObjectStore, corrupted, successful
 
 from .sites import COUNT, LOCAL_BYTES, TOPIC, TieredSite, record_objects
 
@@ -94,4 +94,22 @@ def private_ca() -> None:
             site.flags |= store.flags()
             site.restart_all()
             site.wait_for_trim()
+            site.check(range(COUNT))
+
+
+def object_lock() -> None:
+    """With a default retention, the store rejects every upload that has no checksum."""
+    rule = (
+        b"<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled><Rule><DefaultRetention>"
+        b"<Mode>GOVERNANCE</Mode><Days>1</Days></DefaultRetention></Rule></ObjectLockConfiguration>"
+    )
+
+    with MinIO() as store:
+        successful(store.request("PUT", "locked", extra={"x-amz-bucket-object-lock-enabled": "true"}))
+        successful(store.request("PUT", "locked", (("object-lock", ""),), rule))
+
+        with TieredSite(store.flags() | {"bucket": "s3://locked"}) as site:
+            site.fill()
+            site.ok("backup create")
+            site.ok("bucket clean")
             site.check(range(COUNT))

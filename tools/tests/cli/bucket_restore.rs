@@ -1,6 +1,6 @@
 //! Backs up a broker to a directory, and restores new clusters from that backup.
 
-use crate::common::{Broker, files_below};
+use crate::common::Broker;
 use raftline_client::{Client, ClientConfig, Record, TransactionConfig};
 use raftline_wait::eventually;
 use serde_json::{Value, json};
@@ -118,22 +118,4 @@ async fn a_cluster_continues_from_a_backup_in_the_bucket() {
         let consume = format!("consume {topic} --until-end --isolation read-committed");
         assert_eq!(run(&new, &consume, ""), expected);
     }
-
-    new.kill();
-    for file in files_below(bucket.path()) {
-        if file
-            .extension()
-            .is_some_and(|extension| extension == "batches")
-        {
-            let mut bytes = std::fs::read(&file).unwrap();
-            bytes[0] ^= 1;
-            std::fs::write(&file, bytes).unwrap();
-        }
-    }
-
-    new.failure(&words(&restore), b"", "corrupt_data");
-    assert!(
-        files_below(&to).is_empty(),
-        "a failed download leaves nothing"
-    );
 }

@@ -1,5 +1,6 @@
 //! Presets of [`Cluster`] for the CLI's tests, and other shared helpers.
 
+pub mod bucket;
 pub mod three;
 pub mod workload;
 

@@ -4,6 +4,7 @@
 mod backup_commands;
 mod balancer_commands;
 mod basics;
+mod bucket_identity;
 mod bucket_restore;
 mod cli_examples;
 mod client;
@@ -13,6 +14,7 @@ mod common;
 mod compacted;
 mod console_redrive;
 mod damaged;
+mod damaged_backups;
 mod decoding;
 mod demo;
 mod deployment;

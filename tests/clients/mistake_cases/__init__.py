@@ -1,0 +1,1 @@
+"""The workloads of `operator_mistakes`."""

@@ -1,0 +1,319 @@
+//! Brokers with a wrong, an emptied, a copied or no bucket, and with differing options.
+
+use crate::common::bucket::{Bucket, TIERED, copy_directory, warning, words};
+use crate::common::three::ThreeBrokers;
+use crate::common::{Broker, files_below};
+use raftline_wait::eventually;
+use serde_json::{Value, json};
+
+fn until_warning(cluster: &ThreeBrokers, code: &str, part: &str) {
+    eventually(part, || {
+        let message = warning(&cluster.run(&["cluster", "health"]).1, code)?;
+        message.contains(part).then_some(()).ok_or(json!(message))
+    });
+}
+
+fn until_no_warning(cluster: &ThreeBrokers, code: &str) {
+    eventually("the warning to end", || {
+        let health = cluster.until_ok(&["cluster", "health"]);
+        warning(&health, code).map_or(Ok(()), Err)
+    });
+}
+
+fn restart(cluster: &mut ThreeBrokers, node: usize, flags: &[&str]) {
+    cluster.stop(node);
+    cluster.start_one(node, flags);
+    cluster.until_healthy();
+}
+
+fn uploads(cluster: &ThreeBrokers) -> Value {
+    cluster.run(&words("bucket status --topic events")).1[0]["partitions"][0].clone()
+}
+
+fn until_uploads(cluster: &ThreeBrokers, field: &str, expected: u64) {
+    eventually(field, || {
+        let status = uploads(cluster);
+        (status[field] == expected).then_some(()).ok_or(status)
+    });
+}
+
+#[test]
+fn a_broker_with_another_bucket_or_none_uploads_nothing_and_leads_nothing() {
+    let (bucket, typo) = (Bucket::new(), Bucket::new());
+    let mut cluster = ThreeBrokers::unstarted();
+    for (node, bucket) in [(1, &typo), (2, &bucket), (3, &bucket)] {
+        cluster.start_one(node, &bucket.flags());
+    }
+
+    let create = format!("topic create events {TIERED} --replication 3");
+    until_warning(
+        &cluster,
+        "bucket_missing",
+        "of broker 1 lacks the cluster's marker",
+    );
+    assert!(
+        cluster
+            .text(&words(&create))
+            .contains("which broker 1 cannot use")
+    );
+
+    restart(&mut cluster, 1, &bucket.flags());
+    until_no_warning(&cluster, "bucket_missing");
+    cluster.until_ok(&words(&create));
+    cluster.until_ok(&words("partition move events/0 --replicas 1,2,3"));
+    until_uploads(&cluster, "leader", 1);
+
+    // The preferred leader returns with the wrong bucket, and then with none.
+    let mut expected = String::new();
+    for (end, flags, cause) in [
+        (1, &typo.flags()[..], "lacks the cluster's marker"),
+        (2, &[], "without --bucket"),
+    ] {
+        restart(&mut cluster, 1, flags);
+        until_warning(&cluster, "bucket_missing", cause);
+        cluster.run(&words("partition transfer events/0 --to 1"));
+
+        expected += &format!("record-{end}\n");
+        cluster.write("events", &format!("record-{end}\n"));
+        until_uploads(&cluster, "local_start_offset", end);
+        assert_eq!(cluster.until_ok(&["backup", "create"])["consistent"], true);
+    }
+
+    cluster.kill(1);
+    assert_eq!(
+        cluster.text_once_ok(&words("consume events --until-end")),
+        expected
+    );
+    assert_eq!(
+        typo.objects("batches").len() + typo.objects("marker").len(),
+        0
+    );
+}
+
+#[test]
+fn a_cluster_moves_to_a_copy_of_its_bucket_and_deletes_nothing_meanwhile() {
+    let (old, new) = (Bucket::new(), Bucket::new());
+    let mut cluster = ThreeBrokers::start_all_with(1, &old.flags());
+    cluster.until_ok(&words(&format!(
+        "topic create events {TIERED} --replication 3"
+    )));
+    cluster.write("events", "before\n");
+    until_uploads(&cluster, "local_start_offset", 1);
+
+    copy_directory(old.path(), new.path());
+    let leader = usize::try_from(uploads(&cluster)["leader"].as_u64().unwrap()).unwrap();
+    let others = [leader % 3 + 1, (leader + 1) % 3 + 1];
+    restart(&mut cluster, others[0], &new.flags());
+    until_warning(&cluster, "bucket_unverified", "different buckets");
+
+    // This record goes to the old bucket only.
+    cluster.write("events", "during\n");
+    until_uploads(&cluster, "next_upload_offset", 2);
+    let (status, report) = cluster.run(&["bucket", "clean"]);
+    assert_eq!(
+        (status, &report["deleted_objects"]),
+        (Some(10), &json!(0)),
+        "{report}"
+    );
+    assert_eq!(uploads(&cluster)["local_start_offset"], 1);
+
+    restart(&mut cluster, others[1], &new.flags());
+    restart(&mut cluster, leader, &new.flags());
+    until_uploads(&cluster, "local_start_offset", 2);
+    until_no_warning(&cluster, "bucket_unverified");
+
+    drop(old);
+    assert_eq!(
+        cluster.text_once_ok(&words("consume events --until-end")),
+        "before\nduring\n"
+    );
+}
+
+#[test]
+fn differing_options_keep_the_most_data_until_a_setting_is_stored() {
+    let bucket = Bucket::new();
+    let mut cluster = ThreeBrokers::start_all_with(1, &bucket.flags());
+    let is_included = |cluster: &ThreeBrokers| {
+        let backup = cluster.until_ok(&["backup", "create"]);
+        backup["topics"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .any(|topic| topic["name"] == "t")
+    };
+    cluster.write("t", "a\n");
+    assert!(!is_included(&cluster));
+
+    let more = words("--backup-all-topics --backup-retention-ms 9d --offsets-retention-minutes 5");
+    restart(&mut cluster, 2, &[&bucket.flags()[..], &more].concat());
+    assert!(is_included(&cluster));
+    until_warning(
+        &cluster,
+        "broker_warning",
+        "--backup-all-topics differs on brokers 1, 3",
+    );
+    until_warning(
+        &cluster,
+        "broker_warning",
+        "--offsets-retention-minutes differs",
+    );
+
+    // A broker that is down must not shorten the retention.
+    cluster.stop(2);
+    assert!(is_included(&cluster));
+    assert_eq!(
+        cluster.until_ok(&["backup", "configure"])["retention_ms"],
+        9 * 86_400_000
+    );
+
+    cluster.until_ok(&words(
+        "backup configure --all-topics false --interval 200ms",
+    ));
+    cluster.start_one(2, &[&bucket.flags()[..], &more].concat());
+    until_warning(
+        &cluster,
+        "broker_warning",
+        "--backup-all-topics of broker 2 is ignored",
+    );
+    assert!(!is_included(&cluster));
+
+    let count = || {
+        cluster
+            .until_ok(&["backup", "list"])
+            .as_array()
+            .unwrap()
+            .len()
+    };
+    let before = count();
+    eventually("periodic backups", || count() >= before + 2);
+
+    let settings = cluster.until_ok(&words("backup configure --reset"));
+    assert_eq!(
+        (&settings["all_topics"], &settings["interval_ms"]),
+        (&json!(true), &json!(0))
+    );
+}
+
+#[test]
+fn an_empty_bucket_is_refused_until_an_operator_adopts_it() {
+    let (old, new) = (Bucket::new(), Bucket::new());
+    let mut broker = Broker::start_with(&old.flags());
+    broker.line("topic create plain -p 1 -c raftline.backup=true");
+    broker.line(&format!("topic create events {TIERED}"));
+    broker.append("plain", "local");
+    broker.append("events", "remote");
+    broker.until_remote("events", 1);
+    broker.line("backup create");
+
+    broker.kill();
+    broker.start_again(&new.flags());
+    assert!(
+        broker
+            .until_warning("bucket_missing")
+            .contains("raftline bucket adopt")
+    );
+    for line in ["backup create", "bucket clean"] {
+        assert!(
+            broker.refused(&words(line), b"").contains("marker"),
+            "{line}"
+        );
+    }
+    assert_eq!(files_below(new.path()).len(), 0);
+
+    let refusal = broker.refused(&["bucket", "adopt"], b"");
+    assert!(
+        refusal.contains("offsets 0 up to 1 of events/0"),
+        "{refusal}"
+    );
+
+    // Only the records that no replica has need a copy.
+    let object = old.object_with("remote");
+    let copy = new.path().join(object.strip_prefix(old.path()).unwrap());
+    std::fs::create_dir_all(copy.parent().unwrap()).unwrap();
+    std::fs::copy(object, copy).unwrap();
+    assert_eq!(broker.line("bucket adopt")["missing_objects"], 1);
+
+    let (restored, _) = Broker::restored(&new, "", 0);
+    assert_eq!(
+        [restored.values("plain"), restored.values("events")],
+        ["local", "remote"]
+    );
+}
+
+#[test]
+fn a_copy_of_the_data_directory_leaves_the_originals_bucket_alone() {
+    let (bucket, own) = (Bucket::new(), Bucket::new());
+    let mut original = Broker::start_with(&bucket.flags());
+    original.line(&format!("topic create events {TIERED}"));
+    original.append("events", "first");
+    original.until_remote("events", 1);
+
+    let mut copy = Broker::unstarted();
+    original.kill();
+    copy_directory(&original.data().join("data"), &copy.data().join("data"));
+    copy_directory(bucket.path(), own.path());
+
+    original.start_again(&bucket.flags());
+    for value in ["second", "third"] {
+        original.append("events", value);
+        original.line("backup create");
+    }
+    original.until_remote("events", 3);
+
+    let refusal = copy.refuses_to_start();
+    let token = refusal.split("--adopt-copy-token ").nth(1).unwrap()[..8].to_owned();
+    let objects = files_below(bucket.path());
+
+    // The second start is an ordinary one, in a higher term than the original's.
+    for _ in 0..2 {
+        copy.start_again(&[&bucket.flags()[..], &["--adopt-copy-token", &token]].concat());
+        assert!(
+            copy.until_warning("bucket_unverified")
+                .contains("copies of its data directories")
+        );
+        for line in ["bucket clean", "backup create"] {
+            assert!(copy.refused(&words(line), b"").contains("copies"), "{line}");
+        }
+        copy.kill();
+    }
+    assert_eq!(files_below(bucket.path()), objects);
+
+    copy.start_again(&bucket.flags());
+    assert!(
+        copy.refused(&["bucket", "adopt"], b"")
+            .contains("the original cluster has uploaded")
+    );
+    copy.kill();
+
+    copy.start_again(&own.flags());
+    copy.line("bucket adopt");
+    copy.line("bucket clean");
+    assert_eq!(copy.values("events"), "first");
+
+    original.line("bucket clean");
+    original.line("backup create");
+    assert_eq!(original.values("events"), "first second third");
+}
+
+#[test]
+fn one_moved_broker_of_three_needs_no_adoption() {
+    let bucket = Bucket::new();
+    let mut cluster = ThreeBrokers::start_all_with(1, &bucket.flags());
+    cluster.until_ok(&["backup", "create"]);
+
+    cluster.stop(1);
+    let directory = cluster.data_dir(1);
+    let moved = directory.with_extension("moved");
+    std::fs::rename(&directory, &moved).unwrap();
+    copy_directory(&moved, &directory);
+    cluster.start_one(1, &[&bucket.flags()[..], &["--adopt-copy"]].concat());
+    cluster.until_healthy();
+
+    cluster.until_ok(&words(&format!(
+        "topic create events {TIERED} --replication 3"
+    )));
+    cluster.until_ok(&words("partition move events/0 --replicas 1"));
+    cluster.write("events", "a\n");
+    until_uploads(&cluster, "local_start_offset", 1);
+    assert_eq!(uploads(&cluster)["leader"], 1);
+}
