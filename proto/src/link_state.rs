@@ -20,7 +20,8 @@ pub struct LinkState {
     pub first_offset: Offset,
     /// The end of the latest range of offsets that the copy skips, at its start or as an accepted gap.
     pub skipped_up_to: Offset,
-    /// A time at which the source had nothing that is not copied by now, or else the time at which copying began.
+    /// A time at which the source had nothing that is not copied by now, or else the time at which copying into an
+    /// empty log began. It may be [`LinkState::NEVER_SYNCED`].
     pub synced_at: Timestamp,
     /// The source's leader epoch in the batches that follow. Invariant: at most `i32::MAX`.
     pub source_epoch: Option<u32>,
@@ -48,6 +49,9 @@ pub struct CopyEnd {
 }
 
 impl LinkState {
+    /// The `synced_at` of a copy that cannot rely on the source's tombstones, however long the source keeps them.
+    pub const NEVER_SYNCED: Timestamp = Timestamp(0);
+
     /// Writes the state.
     pub fn encode(&self, writer: &mut Writer) {
         writer.u32(self.generation);

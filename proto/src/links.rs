@@ -2,6 +2,7 @@
 
 use crate::access::AccessRecord;
 use crate::ids::{ClusterId, Offset, TopicId};
+use crate::time::Timestamp;
 use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::sync::Arc;
@@ -80,6 +81,9 @@ pub struct TopicLink {
     pub end_offsets: Vec<Offset>,
     /// The backup that takes the place of a link. Such a topic skips the phase [`CopyPhase::Ending`].
     pub restore: Option<Arc<TopicRestore>>,
+    /// For a topic that `link reverse` adopted, a time before which the source wrote no record of its own. Since
+    /// feature level 17.
+    pub adopted_synced_at: Option<Timestamp>,
 }
 
 /// The part of a backup that `raftline topic restore` copies into a new topic.

@@ -43,6 +43,8 @@ pub struct Copier {
     /// The oldest remembered high watermark that the copy has not reached.
     awaited: Option<Sighting>,
     synced_at: Option<Timestamp>,
+    /// The source's own `delete.retention.ms`, if it is known to compact the topic.
+    source_tombstone_retention_ms: Option<i64>,
     has_diverged: bool,
 }
 
@@ -58,6 +60,8 @@ pub struct CopyPolicy {
     pub accepted_gap: Option<Offset>,
     /// The topic's `delete.retention.ms`, if it is compacted.
     pub tombstone_retention_ms: Option<i64>,
+    /// For a log that the link has adopted, a time before which the source wrote no record beyond that log.
+    pub adopted_synced_at: Option<Timestamp>,
 }
 
 /// The next thing that a copy needs.
@@ -98,6 +102,7 @@ impl Copier {
             latest: None,
             awaited: None,
             synced_at: None,
+            source_tombstone_retention_ms: None,
             has_diverged: false,
         }
     }
@@ -123,11 +128,18 @@ impl Copier {
         self.latest.map(|sighting| sighting.high_watermark)
     }
 
-    /// Returns the current value for [`LinkState::synced_at`], which the log holds only from time to time.
+    /// Returns the current value for [`LinkState::synced_at`], which the log holds only from time to time. Returns
+    /// `None` if no such time is known.
     #[must_use]
     pub fn synced_at(&self) -> Option<Timestamp> {
+        let stored = match self.logged_state() {
+            Some(state) => Some(state.synced_at),
+            None => self.policy.adopted_synced_at,
+        };
+
         self.synced_at
-            .max(self.logged_state().map(|state| state.synced_at))
+            .max(stored)
+            .filter(|time| *time != LinkState::NEVER_SYNCED)
     }
 
     /// Returns the source's leader epoch at the end of the copy.
@@ -195,6 +207,27 @@ impl Copier {
         self.has_diverged |= high_watermark < self.position.end_offset;
     }
 
+    /// Returns whether compaction has removed records from a fetch that continues the copied records. The caller then
+    /// calls [`Copier::set_source_tombstone_retention`] before [`Copier::fetched`].
+    #[must_use]
+    pub fn meets_compaction(&self, fetch: &SourceFetch) -> bool {
+        let mut end = self.position.end_offset;
+        for batch in &fetch.batches.valid {
+            if shows_compaction(batch, end) {
+                return self.has_records();
+            }
+            end = batch.next_offset();
+        }
+
+        false
+    }
+
+    /// Takes the source's `delete.retention.ms`, or `None` if it does not compact the topic. The policy's value may be
+    /// overridden on this cluster, or not copied yet after a pause or an adoption.
+    pub const fn set_source_tombstone_retention(&mut self, retention_ms: Option<i64>) {
+        self.source_tombstone_retention_ms = retention_ms;
+    }
+
     /// Returns the steps, possibly none, that copy a fetch's batches.
     ///
     /// # Errors
@@ -235,7 +268,16 @@ impl Copier {
             return Err(StopCause::Overtaken { start: from });
         }
 
-        let count = self.copyable_count(&valid, fetch.high_watermark, now)?;
+        let count = match self.copyable_count(&valid, fetch.high_watermark, now) {
+            // The stop is logged first. Otherwise a higher `delete.retention.ms` would end it, although that brings no
+            // tombstone back.
+            Err(StopCause::CompactionLag) if state.synced_at != LinkState::NEVER_SYNCED => {
+                self.synced_at = None;
+                state.synced_at = LinkState::NEVER_SYNCED;
+                return Ok(vec![CopyStep::State(state)]);
+            }
+            outcome => outcome?,
+        };
         if count == 0 && !valid.is_empty() {
             let text = "its batch overlaps the copied records, or lies beyond its high watermark";
             return self.unreadable(text.to_owned(), now);
@@ -274,14 +316,27 @@ impl Copier {
 
     /// Returns the logged state, or the state of a copy that begins `now`.
     fn state(&self, now: Timestamp) -> LinkState {
+        // An adopted log holds keys that the source may have deleted long before `now`.
+        let synced_at = if self.position.end_offset == Offset::ZERO {
+            now
+        } else {
+            self.policy
+                .adopted_synced_at
+                .unwrap_or(LinkState::NEVER_SYNCED)
+        };
+
         self.logged_state().unwrap_or(LinkState {
             generation: self.policy.generation,
             first_offset: Offset::ZERO,
             skipped_up_to: Offset::ZERO,
-            synced_at: now,
+            synced_at,
             source_epoch: None,
             stage: CopyStage::Copying,
         })
+    }
+
+    fn has_records(&self) -> bool {
+        self.position.start_offset < self.position.end_offset
     }
 
     fn advance_sync(&mut self) {
@@ -316,8 +371,7 @@ impl Copier {
                 return Ok(count);
             }
 
-            let is_compacted = batch.is_thinned || batch.base_offset > end;
-            let checked = match is_compacted && may_miss_tombstones {
+            let checked = match may_miss_tombstones && shows_compaction(batch, end) {
                 true => Err(StopCause::CompactionLag),
                 false => track_transactions(&mut open, batch),
             };
@@ -334,14 +388,16 @@ impl Copier {
 
     /// Returns whether the source may have removed a tombstone or a marker that concerns a copied record.
     fn may_miss_tombstones(&self, now: Timestamp) -> bool {
-        let Some((retention_ms, synced_at)) =
-            self.policy.tombstone_retention_ms.zip(self.synced_at())
-        else {
+        if !self.has_records() {
             return false;
+        }
+        let Some(synced_at) = self.synced_at() else {
+            return true;
         };
 
-        let has_records = self.position.start_offset < self.position.end_offset;
-        has_records && now.get().saturating_sub(synced_at.get()) > retention_ms
+        let lag_ms = now.get().saturating_sub(synced_at.get());
+        let exceeds = |retention_ms: Option<i64>| retention_ms.is_some_and(|ms| lag_ms > ms);
+        exceeds(self.policy.tombstone_retention_ms) || exceeds(self.source_tombstone_retention_ms)
     }
 
     fn batch_steps(&self, batches: Vec<ForeignBatch>, mut state: LinkState) -> Steps {
@@ -352,7 +408,8 @@ impl Copier {
             (true, None) => i64::MAX,
         };
         if let Some(synced_at) = self.synced_at
-            && synced_at.get().saturating_sub(state.synced_at.get()) > interval_ms
+            && (state.synced_at == LinkState::NEVER_SYNCED
+                || synced_at.get().saturating_sub(state.synced_at.get()) > interval_ms)
         {
             state.synced_at = synced_at;
         }
@@ -490,6 +547,11 @@ impl Copier {
             .map(|(bytes, info)| CopyStep::Batch(info, Payload::Batch(bytes)))
             .collect()
     }
+}
+
+/// Returns whether records are missing within a batch, or between the offset `end` and that batch.
+fn shows_compaction(batch: &ForeignBatch, end: Offset) -> bool {
+    batch.is_thinned || batch.base_offset > end
 }
 
 /// Applies a batch to the set of producers that have an open transaction.

@@ -3,6 +3,7 @@
 use crate::problems::{Problem, Problems, Severity, error, problem, warning};
 use raftline_kafka_client::{ConfigEntry, ConfigSource};
 use raftline_proto::limits::BATCH_BYTES_MAX;
+use raftline_shard::topic_configs::Settings;
 use raftline_shard::topic_configs::links::copied_configs;
 use std::collections::BTreeMap;
 
@@ -12,10 +13,7 @@ pub(crate) fn translate(
     entries: &[ConfigEntry],
     problems: &mut Problems,
 ) -> Result<BTreeMap<String, String>, Problem> {
-    let values: BTreeMap<String, String> = entries
-        .iter()
-        .filter_map(|entry| Some((entry.name.clone(), entry.value.clone()?)))
-        .collect();
+    let values = values_of(entries);
 
     // With this cluster's defaults, retention could delete the history.
     if !values.contains_key("cleanup.policy") || !values.contains_key("retention.ms") {
@@ -88,6 +86,24 @@ pub(crate) fn translate(
     }
 
     Ok(copied.configs)
+}
+
+/// Returns a source topic's `delete.retention.ms`, if it is compacted.
+pub(crate) fn tombstone_retention_ms(entries: &[ConfigEntry]) -> Option<i64> {
+    let settings = Settings::of(&values_of(entries));
+
+    if settings.cleanup.compacts() {
+        Some(settings.delete_retention_ms)
+    } else {
+        None
+    }
+}
+
+fn values_of(entries: &[ConfigEntry]) -> BTreeMap<String, String> {
+    entries
+        .iter()
+        .filter_map(|entry| Some((entry.name.clone(), entry.value.clone()?)))
+        .collect()
 }
 
 /// Record batches came with Kafka 0.11.

@@ -5,6 +5,7 @@ use crate::limits::{CALLS_AT_ONCE, CREDENTIALS_INTERVAL, SOURCE_OPERATIONS_MAX};
 use futures_util::{StreamExt, stream};
 use parking_lot::Mutex;
 use raftline_kafka_client::{ClientError, Credentials, Source, printable};
+use raftline_proto::ids::{GroupId, NodeId};
 use raftline_proto::links::LinkRecord;
 use raftline_proto::time::Monotonic;
 use raftline_services::broker::Broker;
@@ -159,6 +160,10 @@ impl LinkContext {
             .as_ref()
             .map(|(id, _)| id.to_string())
             .unwrap_or_default()
+    }
+
+    pub(crate) fn leader_of(&self, group: GroupId) -> Option<NodeId> {
+        self.broker.view.leader(group)?.leader
     }
 
     pub(crate) fn now_ms(&self) -> i64 {

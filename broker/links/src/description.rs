@@ -155,6 +155,7 @@ fn full_topic(topic: &TopicImage, statuses: &Statuses, now_ms: i64) -> api::Link
     };
 
     let mut partitions = Vec::new();
+    let mut copy_ends = Vec::new();
     for (index, status) in statuses.of_topic(topic) {
         let mut partition = status
             .map(|status| partition(status, now_ms))
@@ -163,6 +164,7 @@ fn full_topic(topic: &TopicImage, statuses: &Statuses, now_ms: i64) -> api::Link
         if let Some(end) = state.end_offsets.get(index as usize) {
             partition.set_state(PartitionState::Closed);
             partition.copied_end = end.0;
+            copy_ends.extend(status.and_then(copy_end));
         }
         partitions.push(partition);
     }
@@ -186,7 +188,21 @@ fn full_topic(topic: &TopicImage, statuses: &Statuses, now_ms: i64) -> api::Link
             .map(|id| id.0.to_be_bytes().to_vec())
             .unwrap_or_default()
             .into(),
+        copy_ends,
     }
+}
+
+fn copy_end(status: &PartitionStatus) -> Option<api::CopyEnd> {
+    if !matches!(status.state, CopyState::Closed { .. }) {
+        return None;
+    }
+
+    Some(api::CopyEnd {
+        partition: status.partition,
+        offset: status.copied_end,
+        source_epoch: status.source_epoch,
+        synced_at_ms: status.synced_at_ms,
+    })
 }
 
 fn partition(status: &PartitionStatus, now_ms: i64) -> api::LinkedPartition {

@@ -207,5 +207,6 @@ fn policy_of(topic: &TopicImage, link: &TopicLink, source: Option<&LinkRecord>) 
             .cleanup
             .compacts()
             .then_some(settings.delete_retention_ms),
+        adopted_synced_at: link.adopted_synced_at,
     }
 }

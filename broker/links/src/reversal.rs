@@ -1,5 +1,7 @@
 //! Turns a promoted link around. It runs on the old source, which adopts its own topics as copies.
 
+mod histories;
+
 use crate::context::{LinkContext, Mode, concurrently};
 use crate::limits::{CUTOVER_INTERVAL, READ_ONLY_TIMEOUT};
 use crate::operations::check_level;
@@ -12,6 +14,7 @@ use raftline_proto::limits::TEXT_BYTES_MAX;
 use raftline_proto::link_api::{
     CutoverState, LinkedTopic, ReverseLinkRequest, ReverseLinkResponse,
 };
+use raftline_proto::time::Timestamp;
 use raftline_services::inquiry::Inquiry;
 use raftline_services::inspection::ReplicaLogState;
 use raftline_services::limits::ROWS_MAX;
@@ -61,7 +64,7 @@ pub(crate) async fn run(
     let (source, _) = identify_source(context, &mut link)
         .await
         .map_err(source_error)?;
-    let adopted = adoptions(&source, &locals).await?;
+    let adopted = adoptions(&source, &locals, &request.topics, context.now_ms()).await?;
     let creation = |adopted| LinkAction::Create {
         record: Box::new(link.clone()),
         adopted,
@@ -96,6 +99,10 @@ pub(crate) async fn run(
                 *recorded,
             ));
         }
+    }
+
+    if !problems.has_errors() {
+        histories::compare(context, &locals, &request.topics, &mut problems).await;
     }
 
     if problems.has_errors() {
@@ -153,6 +160,8 @@ fn local_topics(
 async fn adoptions(
     source: &Source,
     locals: &[Arc<TopicImage>],
+    promoted: &[LinkedTopic],
+    now_ms: i64,
 ) -> Result<Vec<Adoption>, LinkError> {
     let names: Vec<_> = locals.iter().map(|topic| topic.name.clone()).collect();
     let metadata = source
@@ -162,7 +171,7 @@ async fn adoptions(
         .map_err(source_error)?;
 
     let mut adopted = Vec::new();
-    for local in locals {
+    for (local, promoted) in locals.iter().zip(promoted) {
         let name = &local.name;
         if let Some(other) = local.linked_by() {
             return Err(LinkError::Invalid(format!(
@@ -182,10 +191,25 @@ async fn adoptions(
         adopted.push(Adoption {
             topic: local.linked_topic(),
             source_id: remote.id,
+            synced_at: synced_at_ms(promoted).map(|time| Timestamp(time.min(now_ms))),
         });
     }
 
     Ok(adopted)
+}
+
+/// Returns a time before which the promoted cluster wrote no record of its own to a topic, if every partition has one.
+fn synced_at_ms(promoted: &LinkedTopic) -> Option<i64> {
+    if promoted.copy_ends.len() != promoted.end_offsets.len() {
+        return None;
+    }
+
+    // `None` is less than every time.
+    promoted
+        .copy_ends
+        .iter()
+        .map(|end| end.synced_at_ms)
+        .min()?
 }
 
 async fn make_read_only(
@@ -242,7 +266,9 @@ async fn read_only_groups(context: &LinkContext, groups: &[u64]) -> Vec<u64> {
         .await;
 
     let is_read_only = |group: &u64| {
-        let of_leader = leader_of(context, *group).and_then(|leader| answers.get(&leader));
+        let of_leader = context
+            .leader_of(GroupId(*group))
+            .and_then(|leader| answers.get(&leader));
         of_leader.is_some_and(Result::is_ok)
             && answers
                 .values()
@@ -252,17 +278,13 @@ async fn read_only_groups(context: &LinkContext, groups: &[u64]) -> Vec<u64> {
     groups.iter().copied().filter(is_read_only).collect()
 }
 
-fn leader_of(context: &LinkContext, group: u64) -> Option<NodeId> {
-    context.broker.view.leader(GroupId(group))?.leader
-}
-
 /// Returns the high watermarks by Raft group id, for the partitions whose leaders answer and have no entry in flight.
 /// An open transaction counts as one, because a read-only partition still accepts its marker.
 async fn local_ends(context: &LinkContext, groups: &[u64]) -> BTreeMap<u64, u64> {
     let broker = &context.broker;
     let mut by_leader: BTreeMap<NodeId, Vec<u64>> = BTreeMap::new();
     for group in groups {
-        if let Some(leader) = leader_of(context, *group) {
+        if let Some(leader) = context.leader_of(GroupId(*group)) {
             by_leader.entry(leader).or_default().push(*group);
         }
     }
@@ -303,12 +325,7 @@ fn compare_end(name: &str, end: Option<u64>, recorded: u64) -> Result<(), Proble
         Some(end) => {
             let message =
                 format!("the old source ends at offset {end}, but copying ended at {recorded}");
-            Err(error(
-                "end_offset_differs",
-                name,
-                message,
-                "Export any surplus records, delete the topic on the old source, and copy it with a new link",
-            ))
+            Err(error("end_offset_differs", name, message, COPY_AGAIN))
         }
         None => Err(error(
             "no_status",
@@ -345,10 +362,34 @@ fn exact_patterns<'a>(names: impl IntoIterator<Item = &'a str>) -> Vec<String> {
     patterns
 }
 
+const COPY_AGAIN: &str =
+    "Export any surplus records, delete the topic on the old source, and copy it with a new link";
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use raftline_proto::limits::LINK_LIST_ITEMS_MAX;
+    use raftline_proto::link_api::CopyEnd;
+
+    #[test]
+    fn a_topic_has_the_earliest_time_of_its_partitions_only_if_all_are_known() {
+        let of = |times: &[Option<i64>]| {
+            let copy_ends = times.iter().map(|time| CopyEnd {
+                synced_at_ms: *time,
+                ..CopyEnd::default()
+            });
+
+            synced_at_ms(&LinkedTopic {
+                end_offsets: vec![0, 0],
+                copy_ends: copy_ends.collect(),
+                ..LinkedTopic::default()
+            })
+        };
+
+        assert_eq!(of(&[Some(9), Some(7)]), Some(7));
+        assert_eq!(of(&[Some(9), None]), None);
+        assert_eq!(of(&[Some(9)]), None);
+    }
 
     #[test]
     fn a_thousand_topics_fit_into_the_patterns_of_a_link() {

@@ -103,6 +103,7 @@ pub(crate) mod tests {
             stable_end: copied_end,
             source_end: None,
             synced_at_ms: None,
+            source_epoch: None,
         }
     }
 

@@ -8,6 +8,7 @@
 //! 3 Topic    u128 id, text link, optional u128 source id, u32 generation, u8 phase, u32 resumptions, u32 gaps, each:
 //!            u32 partition (ascending) and u64 offset; u32 end offsets, u64 each; optional restore
 //! 4 Access   text link, and an ACL or a quota as in `access.rs`
+//! 5 Adopted  as Topic, and then i64 time of the last sync; since feature level 17
 //! restore    u128 cluster, text backup, u128 source id, u8 with groups, u32 partitions, each: u64 start and end
 //! texts      u32 count, text each
 //! optional   u8 1 if the value follows
@@ -21,6 +22,7 @@ use crate::limits::{LINK_LIST_ITEMS_MAX, LINK_NAME_BYTES_MAX, PARTITIONS_MAX, TE
 use crate::links::{
     CopyPhase, Cutover, LinkChange, LinkPhase, LinkRecord, TopicLink, TopicRestore,
 };
+use crate::time::Timestamp;
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -35,9 +37,17 @@ pub(super) fn put_change(writer: &mut Writer, change: &LinkChange) -> Result<(),
             put_name(writer, name)
         }
         LinkChange::Topic { id, link } => {
-            writer.u32(TOPIC);
+            writer.u32(match link.adopted_synced_at {
+                Some(_) => ADOPTED_TOPIC,
+                None => TOPIC,
+            });
             writer.u128(id.0);
-            put_topic(writer, link)
+            put_topic(writer, link)?;
+
+            if let Some(time) = link.adopted_synced_at {
+                writer.u64(time.get().cast_unsigned());
+            }
+            Ok(())
         }
         LinkChange::Access { link, change } => {
             writer.u32(ACCESS);
@@ -57,6 +67,16 @@ pub(super) fn get_change(reader: &mut Reader<'_>) -> Result<LinkChange, PayloadE
             id: TopicId(reader.u128()?),
             link: get_topic(reader)?.into(),
         }),
+        ADOPTED_TOPIC => {
+            let id = TopicId(reader.u128()?);
+            let mut link = get_topic(reader)?;
+            link.adopted_synced_at = Some(Timestamp(reader.u64()?.cast_signed()));
+
+            Ok(LinkChange::Topic {
+                id,
+                link: link.into(),
+            })
+        }
         ACCESS => Ok(LinkChange::Access {
             link: reader.text(LINK_NAME_BYTES_MAX)?,
             change: get_access(reader)?.into(),
@@ -191,6 +211,7 @@ fn get_topic(reader: &mut Reader<'_>) -> Result<TopicLink, PayloadError> {
         accepted_gaps: Vec::new(),
         end_offsets: Vec::new(),
         restore: None,
+        adopted_synced_at: None,
     };
 
     for _ in 0..reader.count(PARTITIONS_MAX as usize, size_of::<u32>() + size_of::<u64>())? {
@@ -287,5 +308,6 @@ const SET: u32 = 1;
 const DELETED: u32 = 2;
 const TOPIC: u32 = 3;
 const ACCESS: u32 = 4;
+const ADOPTED_TOPIC: u32 = 5;
 
 const NO_PHASE: PayloadError = PayloadError::Invalid { what: "link phase" };

@@ -7,8 +7,9 @@ use raftline_proto::links::{
 };
 use raftline_proto::metadata::MetadataRecord;
 use raftline_proto::payload::{decode_metadata, encode_metadata};
+use raftline_proto::time::Timestamp;
 
-fn samples() -> [MetadataRecord; 4] {
+fn samples() -> [MetadataRecord; 5] {
     let link = LinkRecord {
         name: "a".into(),
         source: vec!["s".into()],
@@ -37,6 +38,11 @@ fn samples() -> [MetadataRecord; 4] {
         accepted_gaps: vec![(0, Offset(5)), (1, Offset(6))],
         end_offsets: vec![Offset(1 << 40), Offset(7)],
         restore: Some(restore.into()),
+        adopted_synced_at: None,
+    };
+    let adopted = TopicLink {
+        adopted_synced_at: Some(Timestamp(1 << 40)),
+        ..topic.clone()
     };
     let acl = Acl::from_parts([2, 3, 3, 3], ["orders", "User:ann", "*"]).unwrap();
 
@@ -46,6 +52,10 @@ fn samples() -> [MetadataRecord; 4] {
         LinkChange::Topic {
             id: TopicId(1),
             link: topic.into(),
+        },
+        LinkChange::Topic {
+            id: TopicId(2),
+            link: adopted.into(),
         },
         LinkChange::Access {
             link: "a".into(),
@@ -70,7 +80,7 @@ fn link_records_round_trip_and_truncated_ones_are_rejected() {
 
 #[test]
 fn a_link_record_has_only_one_encoding() {
-    let original = encode_metadata(&samples()[..3]).unwrap();
+    let original = encode_metadata(&samples()[..4]).unwrap();
     for bit in 0..original.len() * 8 {
         let mut bytes = original.clone();
         bytes[bit / 8] ^= 1 << (bit % 8);

@@ -231,6 +231,93 @@ fn a_late_copy_stops_only_at_compacted_batches() {
     }
 }
 
+/// Returns the copier of a log with the offsets 0..5, which the link did not write.
+fn adopting(adopted_synced_at: Option<Timestamp>) -> Copier {
+    let policy = CopyPolicy {
+        generation: 1,
+        tombstone_retention_ms: Some(1000),
+        adopted_synced_at,
+        ..CopyPolicy::default()
+    };
+    let position = CopyPosition {
+        end_offset: Offset(5),
+        ..CopyPosition::default()
+    };
+
+    Copier::new(policy, position)
+}
+
+#[test]
+fn an_adopted_log_lags_from_the_cutover_and_not_from_the_adoption() {
+    let stopped = Err(StopCause::CompactionLag);
+
+    for (age_ms, log, expected, end) in [
+        (Some(1000), vec![batch(7..9)], Ok(()), 9),
+        (Some(1001), vec![batch(5..9)], Ok(()), 9),
+        (None, vec![batch(5..9)], Ok(()), 9),
+        (Some(1001), vec![batch(7..9)], stopped.clone(), 5),
+        (
+            Some(1001),
+            vec![batch(5..6), batch(7..9)],
+            stopped.clone(),
+            6,
+        ),
+        (None, vec![batch(5..6), batch(7..9)], stopped, 6),
+    ] {
+        let mut copier = adopting(age_ms.map(|age_ms| Timestamp(NOW.0 - age_ms)));
+
+        assert_eq!(copy(&mut copier, 0..9, &log, NOW), expected, "{age_ms:?}");
+        assert_eq!(bounds(&copier), 0..end);
+    }
+}
+
+#[test]
+fn an_adopted_log_that_has_caught_up_may_pass_compacted_batches() {
+    let mut copier = adopting(None);
+    copy(&mut copier, 0..5, &[], NOW).unwrap();
+
+    assert_eq!(copier.synced_at(), Some(NOW));
+    assert_eq!(copy(&mut copier, 0..9, &[batch(7..9)], NOW), Ok(()));
+}
+
+#[test]
+fn a_stop_for_missed_tombstones_outlasts_a_change_of_the_configs() {
+    let mut copier = adopting(Some(Timestamp(NOW.0 - 1001)));
+
+    for retention_ms in [Some(1000), Some(i64::MAX), None] {
+        copier.policy.tombstone_retention_ms = retention_ms;
+        assert_eq!(
+            copy(&mut copier, 0..9, &[batch(7..9)], NOW),
+            Err(StopCause::CompactionLag)
+        );
+    }
+}
+
+#[test]
+fn the_sources_own_tombstone_retention_counts_too() {
+    let fetch = |offsets| SourceFetch {
+        sent_at: NOW,
+        start_offset: Offset::ZERO,
+        high_watermark: Offset(9),
+        batches: SourceBatches {
+            valid: vec![batch(offsets)],
+            defect: None,
+        },
+    };
+    let mut copier = adopting(Some(Timestamp(NOW.0 - 500)));
+    assert!(!copier.meets_compaction(&fetch(5..9)));
+    assert!(copier.meets_compaction(&fetch(7..9)));
+
+    copier.set_source_tombstone_retention(Some(499));
+    let steps = copier.fetched(fetch(7..9), NOW).unwrap();
+    commit_first(&mut copier, &steps);
+
+    assert_eq!(
+        copy(&mut copier, 0..9, &[batch(7..9)], NOW),
+        Err(StopCause::CompactionLag)
+    );
+}
+
 #[test]
 fn an_emptied_marker_stops_only_an_open_transaction() {
     let emptied = ForeignBatch {

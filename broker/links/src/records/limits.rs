@@ -44,6 +44,9 @@ pub(super) const FETCHER_IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The age at which the source's metadata is read again, even though no request has failed.
 pub(super) const ROUTES_AGE_MAX: Duration = Duration::from_secs(5);
 
+/// The age at which a source topic's `delete.retention.ms` is read again, even though no request has failed.
+pub(super) const RETENTION_AGE_MAX: Duration = Duration::from_secs(60);
+
 /// The pause after a failure, which is also the minimum time between two requests for the source's metadata.
 pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(250);
 

@@ -198,6 +198,12 @@ impl PartitionCopy {
 
         let (steps, _reservation) = match reader.fetch(route, wanted).await {
             Ok(Delivery::Batches(fetch, reservation)) => {
+                if self.copier.meets_compaction(&fetch) {
+                    let topic = &self.assignment.partition.topic;
+                    let retention_ms = reader.tombstone_retention(topic, self.outdated_at).await?;
+                    self.copier.set_source_tombstone_retention(retention_ms);
+                }
+
                 (self.copier.fetched(fetch, self.now()), reservation)
             }
             Ok(Delivery::Unreadable(error)) => {
@@ -345,8 +351,13 @@ impl PartitionCopy {
         let copied_end = self.copier.copied_end();
         let source_end = self.copier.source_end();
 
-        // The time in an idle partition's log may be days old, so it says nothing about the lag.
-        let synced_at = source_end.and(self.copier.synced_at());
+        // The time in an idle partition's log may be days old, so it says nothing about the lag. It still tells a
+        // reversal that a closed copy got no local record earlier.
+        let synced_at = if source_end.is_some() || matches!(state, CopyState::Closed { .. }) {
+            self.copier.synced_at()
+        } else {
+            None
+        };
 
         self.broker.links.progress.publish(PartitionStatus {
             link: assignment.link.link.clone(),
@@ -360,6 +371,7 @@ impl PartitionCopy {
             stable_end: self.copier.position().last_stable_offset.min(copied_end).0,
             source_end: source_end.map(|offset| offset.0),
             synced_at_ms: synced_at.map(Timestamp::get),
+            source_epoch: self.copier.source_epoch(),
         });
     }
 

@@ -1,14 +1,16 @@
 //! One link's access to its source on this broker. It finds each partition's leader, and the fetcher for that leader.
 
 use super::fetcher::{self, Delivery, FetchResources, Job};
-use super::limits::{LINK_MEMORY_BYTES, RETRY_PAUSE, ROUTES_AGE_MAX, STOP_LOG_INTERVAL};
-use crate::LinkContext;
+use super::limits::{
+    LINK_MEMORY_BYTES, RETENTION_AGE_MAX, RETRY_PAUSE, ROUTES_AGE_MAX, STOP_LOG_INTERVAL,
+};
+use crate::{LinkContext, configs};
 use futures_util::FutureExt as _;
 use parking_lot::Mutex;
 use raftline_common::log_limit::LogLimit;
 use raftline_kafka_client::{
-    ClientError, EpochEnd, EpochQuery, ErrorCode, FetchPartition, OffsetKind, TopicMetadata,
-    TopicPartition,
+    ClientError, ConfigEntry, EpochEnd, EpochQuery, ErrorCode, FetchPartition, OffsetKind,
+    TopicMetadata, TopicPartition,
 };
 use raftline_proto::ids::{Offset, TopicId};
 use raftline_proto::links::LinkRecord;
@@ -26,6 +28,8 @@ pub(super) struct SourceReader {
     topics: Mutex<BTreeSet<Arc<str>>>,
     /// The lock is held during a request, so that all partitions share that request.
     routes: tokio::sync::Mutex<Option<Routes>>,
+    /// Each compacted topic's `delete.retention.ms` on the source, and when it was read. It is locked like `routes`.
+    retentions: tokio::sync::Mutex<BTreeMap<String, TombstoneRetention>>,
     fetchers: Mutex<BTreeMap<i32, RunningFetcher>>,
     pub stop_lines: LogLimit,
 }
@@ -42,6 +46,11 @@ pub(super) struct Route {
 struct Routes {
     received_at: Monotonic,
     topics: Result<BTreeMap<String, TopicMetadata>, ClientError>,
+}
+
+struct TombstoneRetention {
+    received_at: Monotonic,
+    retention_ms: Option<i64>,
 }
 
 struct RunningFetcher {
@@ -69,6 +78,7 @@ impl SourceReader {
             resources: Arc::new(resources),
             topics: Mutex::default(),
             routes: tokio::sync::Mutex::default(),
+            retentions: tokio::sync::Mutex::default(),
             fetchers: Mutex::default(),
             stop_lines: LogLimit::once_in(STOP_LOG_INTERVAL),
         }
@@ -123,6 +133,41 @@ impl SourceReader {
             .find(partition)
     }
 
+    /// Returns a topic's `delete.retention.ms` on the source, from configs that arrived after `outdated_at`. Returns
+    /// `None` if the source does not compact the topic, or does not show its configs to the link's user.
+    pub async fn tombstone_retention(
+        &self,
+        topic: &str,
+        outdated_at: Monotonic,
+    ) -> Result<Option<i64>, ClientError> {
+        let clock = self.resources.context.broker.clock;
+        let mut retentions = self.retentions.lock().await;
+
+        let now = clock.monotonic();
+        let is_recent =
+            |known: &TombstoneRetention| now.since(known.received_at) < RETENTION_AGE_MAX;
+        if let Some(known) = retentions.get(topic)
+            && known.received_at > outdated_at
+            && is_recent(known)
+        {
+            return Ok(known.retention_ms);
+        }
+
+        let retention_ms = match Box::pin(self.read_configs(topic)).await {
+            Ok(entries) => configs::tombstone_retention_ms(&entries),
+            Err(error) if error.is_retriable() => return Err(error),
+            Err(_) => None,
+        };
+
+        let fresh = TombstoneRetention {
+            received_at: clock.monotonic(),
+            retention_ms,
+        };
+        retentions.retain(|_, known| is_recent(known));
+        retentions.insert(topic.to_owned(), fresh);
+        Ok(retention_ms)
+    }
+
     /// Waits for records, for a change of the partition's offsets, or for the next report that nothing has changed.
     pub async fn fetch(
         &self,
@@ -160,6 +205,14 @@ impl SourceReader {
             .into_iter()
             .map(|topic| (topic.name.clone(), topic))
             .collect())
+    }
+
+    async fn read_configs(&self, topic: &str) -> Result<Vec<ConfigEntry>, ClientError> {
+        let names = [topic.to_owned()];
+        let source = self.resources.context.source(self.link())?;
+        let mut described = source.topic_configs(&names).await?;
+
+        described.remove(topic).unwrap_or(Ok(Vec::new()))
     }
 
     async fn ask<T>(

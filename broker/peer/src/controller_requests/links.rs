@@ -9,6 +9,7 @@ use raftline_proto::metadata::MetadataRecord;
 use raftline_proto::payload::{decode_metadata, encode_metadata};
 use raftline_proto::peer as pb;
 use raftline_proto::peer::change_link::Action;
+use raftline_proto::time::Timestamp;
 use raftline_shard::types::{Adoption, LinkAction, LinkCommand, LinkedTopic, Resumption};
 use std::sync::Arc;
 
@@ -217,6 +218,7 @@ fn decode_topic(topic: &pb::LinkedTopic) -> Option<LinkedTopic> {
 fn encode_adoption(adoption: Adoption) -> pb::LinkedTopic {
     pb::LinkedTopic {
         source_id: adoption.source_id.map(id_bytes).unwrap_or_default(),
+        synced_at_ms: adoption.synced_at.map(Timestamp::get),
         ..encode_topic(adoption.topic)
     }
 }
@@ -225,6 +227,7 @@ fn decode_adoption(topic: &pb::LinkedTopic) -> Option<Adoption> {
     Some(Adoption {
         topic: decode_topic(topic)?,
         source_id: topic_id(&topic.source_id),
+        synced_at: topic.synced_at_ms.map(Timestamp),
     })
 }
 
@@ -280,6 +283,7 @@ mod tests {
                 adopted: vec![Adoption {
                     topic,
                     source_id: Some(TopicId(9)),
+                    synced_at: Some(Timestamp(5)),
                 }],
             },
             LinkAction::Update {

@@ -157,6 +157,7 @@ mod tests {
             stable_end: 1,
             source_end: Some(9),
             synced_at_ms: Some(0),
+            source_epoch: None,
         };
         let links = BrokerLinks {
             partitions: (0..1000).map(status).collect(),

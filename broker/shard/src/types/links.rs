@@ -8,6 +8,7 @@ use alloc::vec::Vec;
 use raftline_proto::access::AccessRecord;
 use raftline_proto::ids::{Offset, TopicId};
 use raftline_proto::links::{Cutover, LinkRecord, TopicRestore};
+use raftline_proto::time::Timestamp;
 
 /// A change to a link or to its topics. Each one is atomic, and may be retried after an unknown outcome.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -118,6 +119,8 @@ pub struct LinkedTopic {
 pub struct Adoption {
     pub topic: LinkedTopic,
     pub source_id: Option<TopicId>,
+    /// See [`raftline_proto::links::TopicLink::adopted_synced_at`].
+    pub synced_at: Option<Timestamp>,
 }
 
 /// An operator's order to retry a topic's stopped partitions.

@@ -6,13 +6,14 @@ use raftline_proto::ids::{ClusterId, GroupId, Incarnation, NodeId, Offset, Topic
 use raftline_proto::links::{CopyPhase, Cutover, LinkPhase, LinkRecord};
 use raftline_proto::metadata::{BrokerRecord, MetadataRecord};
 use raftline_proto::payload::{decode_metadata, encode_metadata};
+use raftline_proto::time::Timestamp;
 use raftline_shard::config::TopicDefaults;
 use raftline_shard::controller::apply::apply;
 use raftline_shard::controller::plan::{Situation, plan};
 use raftline_shard::controller::snapshots::{parts, restored};
 use raftline_shard::image::links::access_changes;
 use raftline_shard::image::{MetadataImage, TopicImage};
-use raftline_shard::limits::LINKS_LEVEL;
+use raftline_shard::limits::{ADOPTION_TIMES_LEVEL, LINKS_LEVEL};
 use raftline_shard::topic_configs::Settings;
 use raftline_shard::topic_configs::links::{Unlinkable, copied_configs};
 use raftline_shard::types::{
@@ -25,6 +26,8 @@ const ORDERS: LinkedTopic = LinkedTopic {
     id: TopicId(1),
     generation: 1,
 };
+
+const SYNCED_AT: Timestamp = Timestamp(1_000_000);
 
 /// The metadata of one broker, with the link `old` and its topic `orders`.
 pub struct Cluster(pub MetadataImage);
@@ -93,6 +96,17 @@ impl Cluster {
         assert!(message.contains(cause), "{message}");
     }
 
+    /// Promotes `orders`, and deletes its link.
+    fn end_link(&mut self) {
+        for action in [
+            begin(&[ORDERS], true),
+            finish(&[ORDERS]),
+            LinkAction::Delete,
+        ] {
+            self.run(action);
+        }
+    }
+
     fn orders(&self) -> &TopicImage {
         self.0.topics.named("orders").unwrap()
     }
@@ -139,6 +153,7 @@ fn create_link(adopted: &[LinkedTopic]) -> LinkAction {
             .map(|topic| Adoption {
                 topic: *topic,
                 source_id: None,
+                synced_at: Some(SYNCED_AT),
             })
             .collect(),
     }
@@ -260,13 +275,7 @@ fn a_late_cutover_does_not_reach_a_recreated_topic() {
 fn only_a_read_only_topic_is_adopted_and_its_earlier_generation_is_fenced() {
     let mut cluster = Cluster::new();
     cluster.rejects(&command(create_link(&[ORDERS])), "already copies");
-    for action in [
-        begin(&[ORDERS], true),
-        finish(&[ORDERS]),
-        LinkAction::Delete,
-    ] {
-        cluster.run(action);
-    }
+    cluster.end_link();
     cluster.rejects(&command(create_link(&[ORDERS])), "accepts writes");
 
     cluster.execute(&alter("raftline.read.only=true")).unwrap();
@@ -276,6 +285,21 @@ fn only_a_read_only_topic_is_adopted_and_its_earlier_generation_is_fenced() {
     assert!(!settings.is_read_only);
     assert_eq!(settings.link, Some((2, CopyPhase::Copying)));
     cluster.rejects(&command(begin(&[ORDERS], false)), "changed");
+}
+
+#[test]
+fn the_time_of_an_adoption_is_stored_only_at_its_feature_level() {
+    for (level, stored) in [(LINKS_LEVEL, None), (ADOPTION_TIMES_LEVEL, Some(SYNCED_AT))] {
+        let mut cluster = Cluster::new();
+        cluster.0.feature_level = level;
+        cluster.end_link();
+
+        cluster.execute(&alter("raftline.read.only=true")).unwrap();
+        cluster.run(create_link(&[ORDERS]));
+
+        let state = cluster.orders().link.as_ref().unwrap();
+        assert_eq!(state.adopted_synced_at, stored);
+    }
 }
 
 #[test]

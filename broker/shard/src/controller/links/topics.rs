@@ -5,6 +5,7 @@ use crate::controller::internal_topics::is_internal;
 use crate::controller::plan::{add_partitions, alter_topic, create_topic};
 use crate::controller::situation::{Plan, Situation};
 use crate::image::{MetadataImage, TopicImage};
+use crate::limits::ADOPTION_TIMES_LEVEL;
 use crate::topic_configs::links::{
     READ_ONLY, check_altered, check_linkable, is_read_only, outdated_configs,
 };
@@ -117,8 +118,14 @@ pub(super) fn adopt(image: &MetadataImage, link: &str, adoption: Adoption) -> Re
     let mut configs = topic.configs.clone();
     configs.extend(topic.stored_configs());
     configs.remove(READ_ONLY);
+
+    let mut state = first_state(link, adoption.source_id, generation);
+    if image.feature_level >= ADOPTION_TIMES_LEVEL {
+        state.adopted_synced_at = adoption.synced_at;
+    }
+
     Ok(vec![
-        topic_record(id, first_state(link, adoption.source_id, generation)),
+        topic_record(id, state),
         MetadataRecord::TopicConfigured { id, configs },
     ])
 }
