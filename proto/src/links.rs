@@ -66,7 +66,7 @@ pub enum LinkPhase {
 /// A topic's part in a link. It stays with the topic after the link has ended or was deleted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TopicLink {
-    /// The link's name. Empty if the source is a backup.
+    /// The link's name. Empty if the source is a backup, or if a later link has taken the name.
     pub link: String,
     /// The topic's id on the source, if the source has topic ids.
     pub source_id: Option<TopicId>,

@@ -28,13 +28,15 @@ pub(crate) async fn discover(
         .await
         .map_err(unreachable_source)?;
     let image = job.context.broker.view.image();
+    // Settings that are not stored yet have no topics, although a deleted link may have left some under their name.
+    let is_stored = image.links.get(&job.link.name).is_some();
 
     let mut topics = Vec::new();
     for topic in metadata.topics {
         let local = image.topics.named(&topic.name);
         let state = local
             .and_then(|local| local.link.as_deref())
-            .filter(|state| state.link == job.link.name);
+            .filter(|state| is_stored && state.link == job.link.name);
 
         match state {
             Some(state) if state.phase != CopyPhase::Copying => {}

@@ -158,6 +158,7 @@ fn create(image: &MetadataImage, link: &LinkRecord, adopted: &[Adoption]) -> Rec
                 "Delete unused links first",
             )?;
             records.push(link_record(link.clone()));
+            records.extend(topics::release(image, &link.name, adopted));
         }
     }
 

@@ -303,6 +303,17 @@ fn the_time_of_an_adoption_is_stored_only_at_its_feature_level() {
 }
 
 #[test]
+fn a_new_link_does_not_inherit_the_topics_of_a_deleted_namesake() {
+    let mut cluster = Cluster::new();
+    cluster.end_link();
+    cluster.run(create_link(&[]));
+
+    assert_eq!(cluster.orders().link.as_ref().unwrap().link, "");
+    assert_eq!(cluster.orders().linked_topic(), ORDERS);
+    assert_eq!(cluster.orders().write_fence(), None);
+}
+
+#[test]
 fn an_update_keeps_the_phase_and_detects_a_concurrent_one() {
     let update = |rate| LinkAction::Update {
         previous: link().into(),

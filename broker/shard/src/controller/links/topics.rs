@@ -5,7 +5,7 @@ use crate::controller::internal_topics::is_internal;
 use crate::controller::plan::{add_partitions, alter_topic, create_topic};
 use crate::controller::situation::{Plan, Situation};
 use crate::image::{MetadataImage, TopicImage};
-use crate::limits::ADOPTION_TIMES_LEVEL;
+use crate::limits::{ADOPTION_TIMES_LEVEL, LINK_COMMAND_TOPICS_MAX};
 use crate::topic_configs::links::{
     READ_ONLY, check_altered, check_linkable, is_read_only, outdated_configs,
 };
@@ -128,6 +128,34 @@ pub(super) fn adopt(image: &MetadataImage, link: &str, adoption: Adoption) -> Re
         topic_record(id, state),
         MetadataRecord::TopicConfigured { id, configs },
     ])
+}
+
+/// Takes the name of a new link from the topics of a deleted one. They would otherwise pass for topics that the new
+/// link has copied and promoted. One released topic is enough to block a promotion, so their number is bounded.
+pub(super) fn release(
+    image: &MetadataImage,
+    link: &str,
+    adopted: &[Adoption],
+) -> Vec<MetadataRecord> {
+    let adopted: BTreeSet<TopicId> = adopted.iter().map(|adoption| adoption.topic.id).collect();
+
+    let mut records = Vec::new();
+    for topic in image.topics.iter() {
+        if let Some(state) = topic.link.as_deref()
+            && state.link == link
+            && !adopted.contains(&topic.id)
+            && records.len() < LINK_COMMAND_TOPICS_MAX
+        {
+            let released = TopicLink {
+                link: String::new(),
+                end_offsets: Vec::new(),
+                ..state.clone()
+            };
+            records.push(topic_record(topic.id, released));
+        }
+    }
+
+    records
 }
 
 pub(super) fn grow(situation: Situation<'_>, link: &str, topic: LinkedTopic, total: u32) -> Plan {
