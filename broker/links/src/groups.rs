@@ -4,6 +4,7 @@
 //! coordinator accepts them only if its offsets have not changed, so a slow copy never replaces a newer one.
 
 mod consumers;
+mod histories;
 mod shares;
 
 use crate::context::concurrently;
@@ -12,6 +13,7 @@ use crate::problems::{Problem, Problems, WAIT, error, unreadable, warning};
 use crate::settings::Job;
 use crate::statuses::Statuses;
 use crate::topics;
+use histories::Candidate;
 use raftline_kafka_client::{
     ClientError, CommittedOffset, ErrorCode, GroupListing, OffsetKind, Outcomes, Stability,
     TopicPartition,
@@ -202,7 +204,20 @@ impl OffsetSnapshot {
     }
 
     /// Stores the offsets, and the configs of share groups. `statuses` must have passed the barrier.
-    pub(crate) async fn commit(self, job: Job<'_>, statuses: &Statuses, problems: &mut Problems) {
+    pub(crate) async fn commit(
+        mut self,
+        job: Job<'_>,
+        statuses: &Statuses,
+        problems: &mut Problems,
+    ) {
+        let outcome = Box::pin(histories::confirm(job, self.candidates(statuses), problems)).await;
+        let confirmed = problems.note(outcome).unwrap_or_default();
+        for group in &mut self.groups {
+            group
+                .changes
+                .retain(|change| confirmed.contains(&change.raft_group));
+        }
+
         let shared: Vec<_> = self
             .groups
             .iter()
@@ -220,6 +235,14 @@ impl OffsetSnapshot {
         for names in shared.chunks(NAMES_AT_ONCE) {
             shares::copy_configs(job, names, problems).await;
         }
+    }
+
+    fn candidates(&self, statuses: &Statuses) -> BTreeMap<GroupId, Candidate> {
+        self.groups
+            .iter()
+            .flat_map(|group| &group.changes)
+            .filter_map(|change| Some((change.raft_group, Candidate::of(change, statuses)?)))
+            .collect()
     }
 }
 

@@ -55,8 +55,12 @@ impl Statuses {
         (0..).zip(statuses).collect()
     }
 
+    pub(crate) fn get(&self, group: GroupId) -> Option<&PartitionStatus> {
+        self.partitions.get(&group.0)
+    }
+
     pub(crate) fn position(&self, group: GroupId) -> Option<CopyPosition> {
-        self.partitions.get(&group.0).map(|status| CopyPosition {
+        self.get(group).map(|status| CopyPosition {
             copied_end: Offset(status.copied_end),
             stable_end: Offset(status.stable_end),
             is_stopped: matches!(status.state, CopyState::Stopped(_)),
