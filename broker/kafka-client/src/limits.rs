@@ -11,7 +11,7 @@ pub(crate) const CONNECT_STAGGER: Duration = Duration::from_millis(500);
 /// The time for a request and its response, excluding the wait of a fetch.
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The most by which a source's quota extends the timeout of the next fetch.
+/// The most by which a source's quota extends the timeout of the next fetch, or delays a request to its registry.
 pub(crate) const THROTTLE_MAX: Duration = Duration::from_secs(300);
 
 /// The longest SASL session that the client relies on.
@@ -61,6 +61,18 @@ pub(crate) const REQUEST_NAMES_MAX: usize = 250;
 
 /// The largest response of a schema registry.
 pub(crate) const REGISTRY_BYTES_MAX: usize = 8 << 20;
+
+/// The attempts to send one request to a registry that refuses it as busy.
+pub(crate) const REGISTRY_ATTEMPTS_MAX: u32 = 5;
+
+/// The shortest pause after such a refusal. It also applies if `Retry-After` is missing or is a date.
+pub(crate) const REGISTRY_PAUSE_MIN: Duration = Duration::from_secs(1);
+
+/// The shortest time between two requests to a registry that has refused one. Confluent Cloud allows 75 per second.
+pub(crate) const REGISTRY_SPACING_MIN: Duration = Duration::from_millis(20);
+
+/// The longest such time, which repeated refusals reach.
+pub(crate) const REGISTRY_SPACING_MAX: Duration = Duration::from_secs(1);
 
 /// The most characters of source text in an error.
 pub(crate) const QUOTED_CHARS_MAX: usize = 400;

@@ -1,22 +1,29 @@
 //! Reads from the HTTP API of the source's schema registry.
 
+mod pacer;
+
+pub(crate) use pacer::Pacer;
+
 use crate::connection::within;
 use crate::credentials::Credentials;
 use crate::error::{ClientError, printable};
-use crate::limits::{CALL_BYTES_MAX, CONNECT_TIMEOUT, REGISTRY_BYTES_MAX, REQUEST_TIMEOUT};
+use crate::limits::{
+    CALL_BYTES_MAX, CONNECT_TIMEOUT, REGISTRY_ATTEMPTS_MAX, REGISTRY_BYTES_MAX, REQUEST_TIMEOUT,
+};
 use crate::wire::{Budget, CLIENT_ID, Result};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Empty};
 use hyper::client::conn::http1::{self, SendRequest};
-use hyper::{Request, StatusCode, Uri, header};
+use hyper::{HeaderMap, Request, StatusCode, Uri, header};
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use raftline_security::rustls::ClientConfig;
 use raftline_security::{Secret, tls};
 use serde_json::Value;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::task::JoinSet;
 
 /// A client of one schema registry. It follows no redirect, which could lead the login to another host.
@@ -27,6 +34,7 @@ pub struct RegistryClient {
     tls: Option<Arc<ClientConfig>>,
     login: Option<Secret>,
     idle: Mutex<Option<Channel>>,
+    pub(crate) pacer: Arc<Pacer>,
 }
 
 struct Channel {
@@ -63,11 +71,41 @@ impl RegistryClient {
             tls,
             login: credentials.registry_login.clone(),
             idle: Mutex::default(),
+            pacer: Arc::default(),
         })
     }
 
-    /// Returns the JSON at `path`, which is relative to the registry's URL and may have a query.
+    /// Returns the JSON at `path`, which is relative to the registry's URL and may have a query. Repeats a request that
+    /// the registry refuses as busy, after the pause that it asks for.
     pub async fn get(&self, path: &str) -> Result<Value> {
+        for _ in 1..REGISTRY_ATTEMPTS_MAX {
+            match self.attempt(path).await {
+                Err(ClientError::Http { status, .. }) if is_busy(status) => {}
+                outcome => return outcome,
+            }
+        }
+
+        self.attempt(path).await
+    }
+
+    /// Percent-encodes a subject for use in a path or a query.
+    #[must_use]
+    pub fn escape(segment: &str) -> String {
+        let mut escaped = String::new();
+        for byte in segment.bytes() {
+            if byte.is_ascii_alphanumeric() || b"-_.~".contains(&byte) {
+                escaped.push(char::from(byte));
+            } else {
+                escaped.push_str(&format!("%{byte:02X}"));
+            }
+        }
+
+        escaped
+    }
+
+    async fn attempt(&self, path: &str) -> Result<Value> {
+        self.pacer.wait().await;
+
         let idle = self.idle.lock().take();
         if let Some(channel) = idle {
             match within(
@@ -92,21 +130,6 @@ impl RegistryClient {
         .await
     }
 
-    /// Percent-encodes a subject for use in a path or a query.
-    #[must_use]
-    pub fn escape(segment: &str) -> String {
-        let mut escaped = String::new();
-        for byte in segment.bytes() {
-            if byte.is_ascii_alphanumeric() || b"-_.~".contains(&byte) {
-                escaped.push(char::from(byte));
-            } else {
-                escaped.push_str(&format!("%{byte:02X}"));
-            }
-        }
-
-        escaped
-    }
-
     async fn connect(&self) -> Result<Channel> {
         let stream = tls::connect(&self.address, self.tls.clone())
             .await
@@ -128,6 +151,10 @@ impl RegistryClient {
         let request = self.request(path)?;
         channel.sender.ready().await.map_err(failed)?;
         let mut response = channel.sender.send_request(request).await.map_err(failed)?;
+        if is_busy(response.status().as_u16()) {
+            let pause = retry_after(response.headers());
+            self.pacer.refused(pause.unwrap_or_default());
+        }
 
         let budget = Budget::new(REGISTRY_BYTES_MAX);
         let mut body = Vec::new();
@@ -185,6 +212,16 @@ impl RegistryClient {
     fn failure(&self, error: hyper::Error) -> ClientError {
         ClientError::from_io(&self.address, &std::io::Error::other(error))
     }
+}
+
+/// Returns whether an HTTP status asks the client to slow down.
+const fn is_busy(status: u16) -> bool {
+    matches!(status, 429 | 503)
+}
+
+fn retry_after(headers: &HeaderMap) -> Option<Duration> {
+    let text = headers.get(header::RETRY_AFTER)?.to_str().ok()?;
+    text.trim().parse().ok().map(Duration::from_secs)
 }
 
 /// Parses JSON after estimating its decoded size, because an object of seven bytes takes hundreds in memory.

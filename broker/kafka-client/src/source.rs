@@ -13,6 +13,7 @@ use crate::messages::configs::{DescribeConfigs, Resource, SetTopicConfig};
 use crate::messages::groups::{ListGroups, OffsetFetch};
 use crate::messages::partitions::{DescribeLogDirs, ListOffsets, OffsetForLeaderEpoch};
 use crate::messages::{outcomes, single};
+use crate::registry::{Pacer, RegistryClient};
 use crate::types::{
     AclBinding, CommittedOffset, ConfigEntry, EpochEnd, EpochQuery, GroupListing, Metadata,
     OffsetKind, Outcomes, Quota, Stability, TopicPartition,
@@ -22,12 +23,14 @@ use pool::Pool;
 use raftline_proto::access::Operation;
 use raftline_proto::ids::Offset;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 /// A cluster that a link reads. Calls may run concurrently, and may be cancelled.
 ///
 /// A call that returns [`Outcomes`] reports the failure of one leader or coordinator only for its partitions or groups.
 pub struct Source {
     pool: Pool,
+    registry_pacer: Arc<Pacer>,
 }
 
 impl Source {
@@ -46,12 +49,20 @@ impl Source {
                     cluster_id,
                 },
             ),
+            registry_pacer: Arc::default(),
         }
     }
 
     #[must_use]
     pub fn credentials(&self) -> &Credentials {
         &self.pool.settings.credentials
+    }
+
+    /// Creates a client of the source's schema registry. All such clients slow down together if it is busy.
+    pub fn registry(&self, url: &str) -> Result<RegistryClient> {
+        let mut client = RegistryClient::new(url, self.credentials())?;
+        client.pacer = Arc::clone(&self.registry_pacer);
+        Ok(client)
     }
 
     /// Opens a connection that only the caller uses.

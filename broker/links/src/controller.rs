@@ -3,7 +3,9 @@
 
 use crate::context::{LinkContext, Mode};
 use crate::groups::OffsetSnapshot;
-use crate::limits::{BARRIER_INTERVAL, BARRIER_PATIENCE, CUTOVER_INTERVAL, METADATA_INTERVAL};
+use crate::limits::{
+    BARRIER_INTERVAL, BARRIER_PATIENCE, CUTOVER_INTERVAL, METADATA_INTERVAL, SCHEMAS_INTERVAL_MAX,
+};
 use crate::problems::{
     Problem, Problems, Severity, WAIT, unavailable, unreachable_source, warning,
 };
@@ -160,9 +162,17 @@ impl Worker {
     }
 
     async fn repeat(&self, part: Part, selection: &Selection) {
+        let clock = self.context.broker.clock;
         loop {
+            let began_at = clock.monotonic();
             self.copy_and_publish(part, selection).await;
-            sleep(METADATA_INTERVAL).await;
+
+            let duration = clock.monotonic().since(began_at);
+            let pause = match part {
+                Part::Schemas => duration.clamp(METADATA_INTERVAL, SCHEMAS_INTERVAL_MAX),
+                Part::Topics | Part::Offsets | Part::Access => METADATA_INTERVAL,
+            };
+            sleep(pause).await;
         }
     }
 

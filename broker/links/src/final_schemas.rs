@@ -41,10 +41,13 @@ pub(crate) async fn copy(
         return Ok(());
     }
 
-    let cache = SchemaCache::default();
-    let copying = schemas::copy(job, &cache, mode, problems);
-    if let Ok(outcome) = timeout(FINAL_SCHEMAS_TIMEOUT, copying).await {
-        return outcome.map(drop);
+    // Once the promotion waits, further attempts would only take the controller's share of the registry's rate limit.
+    if outdated_ms.is_none() {
+        let cache = SchemaCache::default();
+        let copying = schemas::copy(job, &cache, mode, problems);
+        if let Ok(outcome) = timeout(FINAL_SCHEMAS_TIMEOUT, copying).await {
+            return outcome.map(drop);
+        }
     }
     if mode == Mode::DryRun && copied_at_ms.is_some() {
         return Ok(());

@@ -6,7 +6,7 @@ use crate::problems::{Problems, source_error};
 use crate::settings::{Job, Selection, identify_source, to_record};
 use crate::statuses::Statuses;
 use crate::{check, cutover, description, reversal, topics, verify};
-use raftline_kafka_client::{RegistryClient, Source};
+use raftline_kafka_client::Source;
 use raftline_proto::ids::Offset;
 use raftline_proto::link_api as api;
 use raftline_proto::links::{Cutover, LinkRecord};
@@ -196,7 +196,8 @@ async fn update(
 
 fn check_registry_url(link: &LinkRecord, source: &Source) -> Result<(), LinkError> {
     if let Some(url) = &link.registry {
-        RegistryClient::new(url, source.credentials())
+        source
+            .registry(url)
             .map_err(|cause| LinkError::Invalid(cause.to_string()))?;
     }
 

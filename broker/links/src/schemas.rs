@@ -89,7 +89,9 @@ pub(crate) async fn copy(
     let Some(url) = registry_url(job) else {
         return Ok(0);
     };
-    let registry = RegistryClient::new(url, job.source.credentials())
+    let registry = job
+        .source
+        .registry(url)
         .map_err(|cause| unreadable("the schema registry", "", &cause))?;
 
     let importer = Importer {

@@ -3,8 +3,10 @@
 use super::credentials::load;
 use crate::{ClientError, Credentials, RegistryClient};
 use serde_json::{Value, json};
+use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpListener;
+use tokio::time::Instant;
 
 async fn get(status: &str, body: &str) -> Result<Value, ClientError> {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -61,6 +63,29 @@ async fn responses_are_bounded_and_redirects_are_not_followed() {
             Err(ClientError::Oversized { .. })
         ));
     }
+}
+
+#[tokio::test]
+async fn a_refused_request_is_repeated_after_the_pause_that_the_registry_asks_for() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    let client = RegistryClient::new(&url, &Credentials::default()).unwrap();
+    let task = tokio::spawn(async move { client.get("/subjects").await });
+
+    let mut stream = BufReader::new(listener.accept().await.unwrap().0);
+    let mut arrivals = Vec::new();
+    for status in ["429 Too Many Requests\r\nretry-after: 2", "200 OK"] {
+        let mut request = String::new();
+        while stream.read_line(&mut request).await.unwrap() > 2 {}
+        assert!(request.starts_with("GET /subjects "), "{request}");
+        arrivals.push(Instant::now());
+
+        let response = format!("HTTP/1.1 {status}\r\ncontent-length: 3\r\n\r\n[1]");
+        stream.write_all(response.as_bytes()).await.unwrap();
+    }
+
+    assert_eq!(task.await.unwrap(), Ok(json!([1])));
+    assert!(arrivals[1] - arrivals[0] >= Duration::from_secs(2));
 }
 
 #[test]
