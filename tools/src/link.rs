@@ -59,6 +59,9 @@ pub enum LinkCommand {
         /// How long to wait for the copies to catch up and the source's groups to become empty.
         #[arg(long, value_name = "SECONDS", default_value = "60", value_parser = units::whole_seconds(0..=86_400))]
         wait: u64,
+        /// Promote even if a named topic or group is missing, or a copy lacks the source's first records.
+        #[arg(long)]
+        accept_missing: bool,
     },
     /// Make the topics writable without the source. Records that are not copied yet are lost.
     #[command(mut_arg("topic_names", |arg| arg.alias("topics")))]
@@ -124,8 +127,13 @@ pub async fn run(common: &GlobalOptions, command: LinkCommand) -> anyhow::Result
         LinkCommand::Pause { name } => lifecycle::pause(common, links, name).await,
         LinkCommand::Resume(args) => lifecycle::resume(common, links, args).await,
         LinkCommand::Verify(selection) => verification::run(common, links, &selection).await,
-        LinkCommand::Promote { args, wait } => {
-            cutover::promote(common, links, &args, Duration::from_secs(wait)).await
+        LinkCommand::Promote {
+            args,
+            wait,
+            accept_missing,
+        } => {
+            let wait = Duration::from_secs(wait);
+            cutover::promote(common, links, &args, wait, accept_missing).await
         }
         LinkCommand::Failover { args, yes } => cutover::failover(common, links, &args, yes).await,
         LinkCommand::Reverse(args) => reversal::run(common, &admin, args).await,

@@ -11,17 +11,20 @@ use crate::limits::CALL_BYTES_MAX;
 use crate::messages::access::{DescribeAcls, DescribeClientQuotas, DescribeUserScramCredentials};
 use crate::messages::configs::{DescribeConfigs, Resource, SetTopicConfig};
 use crate::messages::groups::{ListGroups, OffsetFetch};
-use crate::messages::partitions::{DescribeLogDirs, ListOffsets, OffsetForLeaderEpoch};
+use crate::messages::partitions::{
+    DescribeLogDirs, ListOffsets, OffsetForLeaderEpoch, SearchByTime,
+};
 use crate::messages::{outcomes, single};
 use crate::registry::{Pacer, RegistryClient};
 use crate::types::{
     AclBinding, CommittedOffset, ConfigEntry, EpochEnd, EpochQuery, GroupListing, Metadata,
-    OffsetKind, Outcomes, Quota, Stability, TopicPartition,
+    OffsetKind, Outcomes, Quota, Stability, TimedOffset, TopicPartition,
 };
 use crate::wire::{Budget, Result};
 use pool::Pool;
 use raftline_proto::access::Operation;
 use raftline_proto::ids::Offset;
+use raftline_proto::time::Timestamp;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -108,6 +111,14 @@ impl Source {
             partition
         })
         .await
+    }
+
+    /// Looks up each partition's first record at or after a time. `None` means that it has no such record.
+    pub async fn search_by_time(
+        &self,
+        queries: &[(TopicPartition, Timestamp)],
+    ) -> Result<Outcomes<TopicPartition, Option<TimedOffset>>> {
+        routes::ask_owners(&self.pool, &SearchByTime, queries, |query| &query.0).await
     }
 
     /// Looks up the ends of leader epochs, one per partition. `None` means that the leader does not know the epoch.

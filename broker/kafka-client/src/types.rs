@@ -4,6 +4,7 @@ use crate::error::{ClientError, KafkaCode};
 use bytes::Bytes;
 use raftline_proto::access::Operation;
 use raftline_proto::ids::{Offset, TopicId};
+use raftline_proto::time::Timestamp;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -74,6 +75,13 @@ pub enum OffsetKind {
     Earliest,
     HighWatermark,
     LastStable,
+}
+
+/// A record that a search by time has found.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TimedOffset {
+    pub offset: Offset,
+    pub timestamp: Timestamp,
 }
 
 /// A request for the end of a leader epoch.

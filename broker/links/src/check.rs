@@ -2,6 +2,7 @@
 
 use crate::context::{LinkContext, Mode};
 use crate::limits::{NAMES_AT_ONCE, SCHEMA_CHECK_TIMEOUT};
+use crate::missing::names;
 use crate::operations::check_level;
 use crate::problems::{Problem, Problems, Severity, error, problem, unreadable, warning};
 use crate::schemas::SchemaCache;
@@ -56,7 +57,7 @@ pub(crate) async fn run(
     Ok(response)
 }
 
-/// Returns the topics that a link would copy, sorted by name, and reports those that it would not.
+/// Returns the topics that a link would copy, sorted by name. Reports those that it would not, and missing names.
 pub(crate) async fn check_topics(
     job: Job<'_>,
     problems: &mut Problems,
@@ -73,6 +74,12 @@ pub(crate) async fn check_topics(
     }
 
     let outcome = topics::copy(job, &found, Mode::DryRun, problems).await;
+    problems.note(outcome);
+
+    let outcome = Box::pin(names::check_topics(job, Severity::Warning, problems)).await;
+    problems.note(outcome);
+
+    let outcome = Box::pin(names::check_groups(job, Severity::Warning, problems)).await;
     problems.note(outcome);
 
     Ok(found

@@ -4,8 +4,10 @@
 use crate::context::{LinkContext, Mode};
 use crate::groups::OffsetSnapshot;
 use crate::limits::{
-    BARRIER_INTERVAL, BARRIER_PATIENCE, CUTOVER_INTERVAL, METADATA_INTERVAL, SCHEMAS_INTERVAL_MAX,
+    BARRIER_INTERVAL, BARRIER_PATIENCE, CUTOVER_INTERVAL, METADATA_INTERVAL, MISSING_INTERVAL,
+    SCHEMAS_INTERVAL_MAX,
 };
+use crate::missing::{RECORDS_MISSING, log_starts, names};
 use crate::problems::{
     Problem, Problems, Severity, WAIT, unavailable, unreachable_source, warning,
 };
@@ -33,13 +35,15 @@ struct Worker {
     problems: Mutex<BTreeMap<Option<Part>, Vec<Problem>>>,
 }
 
-/// A kind of metadata.
+/// The subject of one loop.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Part {
     Topics,
     Offsets,
     Schemas,
     Access,
+    /// The topics, groups and records that the link has never copied.
+    Missing,
 }
 
 /// Runs a worker for each link while this broker is the controller. It wakes only when the cluster's state changes.
@@ -157,7 +161,8 @@ impl Worker {
         tokio::join!(
             topics_and_offsets,
             self.repeat(Part::Schemas, &selection),
-            self.repeat(Part::Access, &selection)
+            self.repeat(Part::Access, &selection),
+            self.repeat(Part::Missing, &selection)
         );
     }
 
@@ -170,6 +175,7 @@ impl Worker {
             let duration = clock.monotonic().since(began_at);
             let pause = match part {
                 Part::Schemas => duration.clamp(METADATA_INTERVAL, SCHEMAS_INTERVAL_MAX),
+                Part::Missing => MISSING_INTERVAL,
                 Part::Topics | Part::Offsets | Part::Access => METADATA_INTERVAL,
             };
             sleep(pause).await;
@@ -179,6 +185,11 @@ impl Worker {
     async fn copy_and_publish(&self, part: Part, selection: &Selection) {
         let mut problems = Problems::default();
         let outcome = Box::pin(self.copy(part, selection, &mut problems)).await;
+
+        // A failover needs the last findings from before the source failed. The other loops report that failure.
+        if part == Part::Missing && outcome.is_err() {
+            return;
+        }
 
         problems.note(outcome);
         self.publish(Some(part), &problems);
@@ -219,7 +230,21 @@ impl Worker {
             Part::Offsets => Box::pin(self.copy_offsets(job, problems)).await,
             Part::Schemas => self.copy_schemas(job, problems).await,
             Part::Access => access::copy(job, Mode::Apply, problems).await,
+            Part::Missing => Box::pin(self.find_missing(job, problems)).await,
         }
+    }
+
+    /// Reports missing names as warnings, because the source may not have created them yet.
+    async fn find_missing(&self, job: Job<'_>, problems: &mut Problems) -> Result<(), Problem> {
+        let image = self.context.broker.view.image();
+        let copied = topics::copying(topics::of_link(&image, &self.link));
+        log_starts::check(job, &copied, Severity::Error, problems).await?;
+
+        // A partition that cannot be compared reports that in its own status.
+        problems.retain_code(RECORDS_MISSING);
+
+        names::check_topics(job, Severity::Warning, problems).await?;
+        names::check_groups(job, Severity::Warning, problems).await
     }
 
     async fn copy_schemas(&self, job: Job<'_>, problems: &mut Problems) -> Result<(), Problem> {

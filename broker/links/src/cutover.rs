@@ -10,7 +10,7 @@ use crate::problems::{
 use crate::promotion::{self, Scope};
 use crate::settings::{Job, Selection};
 use crate::statuses::Statuses;
-use crate::topics;
+use crate::{missing, topics};
 use raftline_kafka_client::{OffsetKind, TopicPartition};
 use raftline_proto::link_api::{CutoverRequest, CutoverResponse, CutoverState, PartitionCount};
 use raftline_proto::links::{CopyPhase, Cutover, LinkPhase, LinkRecord};
@@ -133,6 +133,7 @@ async fn try_to_begin(
         image: &image,
         topics: topics::copying(topics::named(&image, &link, &request.topics)?),
         ends_link: request.topics.is_empty(),
+        accepts_missing: request.accept_missing,
     };
     if scope.topics.is_empty() && (!scope.ends_link || link.phase == LinkPhase::Ended) {
         return Ok(None);
@@ -146,9 +147,14 @@ async fn try_to_begin(
         problems.note(outcome);
     }
 
-    if cutover == Cutover::Promotion {
-        let outcome = Box::pin(prepare_promotion(context, &link, &scope, mode, problems)).await;
-        problems.note(outcome);
+    match cutover {
+        Cutover::Promotion => {
+            let outcome = Box::pin(prepare_promotion(context, &link, &scope, mode, problems)).await;
+            problems.note(outcome);
+        }
+        Cutover::Failover => {
+            Box::pin(missing::warn_of_known(context, &link, &scope, problems)).await;
+        }
     }
 
     if problems.has_errors() {

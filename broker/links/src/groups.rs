@@ -73,6 +73,12 @@ pub(crate) async fn list(job: Job<'_>) -> Result<Vec<GroupListing>, Problem> {
     Ok(groups)
 }
 
+/// Returns whether this cluster is known to have a consumer group's offsets, or a share group of that name.
+pub(crate) async fn has_local_offsets(job: Job<'_>, group: &str) -> bool {
+    let offsets = consumers::read(job, group).await.unwrap_or_default();
+    !offsets.is_empty() || job.context.broker.shares.exists(group).await
+}
+
 /// Reads the offsets of some groups from the source.
 ///
 /// `stability` applies to groups without members. An active group's transactions may concern only other topics.

@@ -3,7 +3,7 @@
 //! | runs on | modules |
 //! | --- | --- |
 //! | Each partition's leader | `records` |
-//! | The controller's broker | `controller`, which repeats `topics`, `groups`, `schemas` and `access` |
+//! | The controller's broker | `controller`, which repeats `topics`, `groups`, `schemas`, `access` and `missing` |
 //! | The broker that receives a request | `operations`, `check`, `description`, `cutover`, `reversal`, `verify` |
 #![forbid(unsafe_code)]
 
@@ -17,7 +17,9 @@ mod description;
 mod final_schemas;
 mod groups;
 mod limits;
+mod missing;
 mod operations;
+mod pattern;
 mod problems;
 mod promotion;
 mod records;

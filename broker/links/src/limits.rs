@@ -8,6 +8,9 @@ pub(crate) const METADATA_INTERVAL: Duration = Duration::from_secs(5);
 /// The longest pause between two copies of the schemas. Below it, the pause is as long as the last copy took.
 pub(crate) const SCHEMAS_INTERVAL_MAX: Duration = Duration::from_secs(10);
 
+/// The pause between two searches for the topics, groups and records that a link has never copied.
+pub(crate) const MISSING_INTERVAL: Duration = Duration::from_secs(15);
+
 /// The pause between two looks at the partitions for which a copy of group offsets waits.
 pub(crate) const BARRIER_INTERVAL: Duration = Duration::from_millis(500);
 

@@ -37,6 +37,10 @@ impl Problems {
         outcome.map_err(|problem| self.add(problem)).ok()
     }
 
+    pub(crate) fn retain_code(&mut self, kept: &str) {
+        self.0.retain(|(_, code), _| code == kept);
+    }
+
     pub(crate) fn has_errors(&self) -> bool {
         self.0
             .keys()

@@ -4,6 +4,7 @@ use crate::context::Mode;
 use crate::description::partition_problem;
 use crate::groups::{OffsetSnapshot, source_ends};
 use crate::limits::QUIET_TIME;
+use crate::missing::{log_starts, names};
 use crate::problems::{Problem, Problems, Severity, WAIT, error, warning};
 use crate::settings::Job;
 use crate::statuses::Statuses;
@@ -20,6 +21,8 @@ pub(crate) struct Scope<'a> {
     /// Sorted by name.
     pub(crate) topics: Vec<Arc<TopicImage>>,
     pub(crate) ends_link: bool,
+    /// Whether the operator accepts that named topics, named groups or the first records are missing.
+    pub(crate) accepts_missing: bool,
 }
 
 /// Prepares a promotion. Each error, whether returned or added to `problems`, blocks it.
@@ -46,6 +49,8 @@ pub(crate) async fn prepare(
             ));
         }
     }
+
+    Box::pin(check_missing(job, scope, problems)).await?;
 
     if !problems.has_errors() {
         final_schemas::copy(job, &ends, &statuses, mode, problems).await?;
@@ -125,6 +130,26 @@ async fn copy_topics(
     }
 
     topics::copy(job, &found, mode, problems).await
+}
+
+/// Looks for the topics, groups and records that the link has never copied.
+async fn check_missing(
+    job: Job<'_>,
+    scope: &Scope<'_>,
+    problems: &mut Problems,
+) -> Result<(), Problem> {
+    let severity = if scope.accepts_missing {
+        Severity::Warning
+    } else {
+        Severity::Error
+    };
+
+    if scope.ends_link {
+        names::check_topics(job, severity, problems).await?;
+    }
+    // A hidden group may have offsets in any topic.
+    names::check_groups(job, severity, problems).await?;
+    log_starts::check(job, &scope.topics, severity, problems).await
 }
 
 /// Compares a copy with the source's last stable offset and high watermark.

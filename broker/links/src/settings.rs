@@ -2,8 +2,8 @@
 
 use crate::context::LinkContext;
 use crate::limits::PATTERN_BYTES_MAX;
+use crate::pattern::Pattern;
 use crate::problems::{Problem, error, unreachable_source};
-use raftline_coordinators::consumer_groups::expression::Expression;
 use raftline_kafka_client::{Metadata, Source, TopicMetadata, printable};
 use raftline_proto::limits::LINK_LIST_ITEMS_MAX;
 use raftline_proto::link_api::LinkSpec;
@@ -22,9 +22,9 @@ pub(crate) struct Job<'a> {
 
 /// A link's compiled patterns.
 pub(crate) struct Selection {
-    topics: Vec<Expression>,
-    excluded_topics: Vec<Expression>,
-    groups: Vec<Expression>,
+    pub(crate) topics: Vec<Pattern>,
+    excluded_topics: Vec<Pattern>,
+    pub(crate) groups: Vec<Pattern>,
 }
 
 impl Selection {
@@ -39,10 +39,12 @@ impl Selection {
 
     pub(crate) fn has_topic(&self, topic: &TopicMetadata) -> bool {
         let name = topic.name.as_str();
-        let is_reserved =
-            topic.is_internal || is_internal(name) || FOREIGN_INTERNAL_TOPICS.contains(&name);
 
-        !is_reserved && matches_any(&self.topics, name) && !matches_any(&self.excluded_topics, name)
+        !is_reserved(topic) && matches_any(&self.topics, name) && !self.excludes_topic(name)
+    }
+
+    pub(crate) fn excludes_topic(&self, name: &str) -> bool {
+        matches_any(&self.excluded_topics, name)
     }
 
     pub(crate) fn has_group(&self, name: &str) -> bool {
@@ -56,6 +58,12 @@ impl Selection {
             groups: compile(&link.groups)?,
         })
     }
+}
+
+/// Returns whether a topic belongs to the source itself, so that no pattern selects it.
+pub(crate) fn is_reserved(topic: &TopicMetadata) -> bool {
+    let name = topic.name.as_str();
+    topic.is_internal || is_internal(name) || FOREIGN_INTERNAL_TOPICS.contains(&name)
 }
 
 /// Contacts the source of settings that are not stored yet, and fills in its cluster id.
@@ -90,7 +98,7 @@ pub(crate) fn to_record(spec: Option<LinkSpec>) -> Result<LinkRecord, LinkError>
     };
     let or_all = |patterns: Vec<String>| {
         if patterns.is_empty() {
-            vec![".*".to_owned()]
+            vec![Pattern::ALL.to_owned()]
         } else {
             patterns
         }
@@ -138,33 +146,31 @@ fn without_listener(address: &str) -> &str {
     address.split_once("://").map_or(address, |(_, rest)| rest)
 }
 
-fn compile(patterns: &[String]) -> Result<Vec<Expression>, LinkError> {
-    let mut expressions = Vec::new();
+fn compile(texts: &[String]) -> Result<Vec<Pattern>, LinkError> {
+    let mut patterns = Vec::new();
     let mut bytes = 0;
-    for pattern in patterns {
-        let expression = Expression::compile(pattern).map_err(|cause| {
+    for text in texts {
+        let pattern = Pattern::compile(text).map_err(|cause| {
             LinkError::Invalid(format!(
                 "`{}` is not a valid regular expression: {cause}. To match any text, write `.*`",
-                printable(pattern)
+                printable(text)
             ))
         })?;
 
-        bytes += expression.bytes();
-        if bytes > PATTERN_BYTES_MAX || patterns.len() > LINK_LIST_ITEMS_MAX {
+        bytes += pattern.bytes();
+        if bytes > PATTERN_BYTES_MAX || texts.len() > LINK_LIST_ITEMS_MAX {
             return Err(LinkError::Invalid(
                 "the link's patterns are too large: use fewer or simpler ones".to_owned(),
             ));
         }
-        expressions.push(expression);
+        patterns.push(pattern);
     }
 
-    Ok(expressions)
+    Ok(patterns)
 }
 
-fn matches_any(expressions: &[Expression], name: &str) -> bool {
-    expressions
-        .iter()
-        .any(|expression| expression.matches(name))
+fn matches_any(patterns: &[Pattern], name: &str) -> bool {
+    patterns.iter().any(|pattern| pattern.matches(name))
 }
 
 /// The topics that belong to the source itself, although Kafka does not mark them as internal.

@@ -197,7 +197,8 @@ pub(crate) fn count(length: usize) -> u32 {
     u32::try_from(length).unwrap_or(u32::MAX)
 }
 
-fn belongs(topic: &TopicImage, link: &LinkRecord) -> bool {
+/// Returns whether a link copies a local topic, or did so.
+pub(crate) fn belongs(topic: &TopicImage, link: &LinkRecord) -> bool {
     topic
         .link
         .as_ref()

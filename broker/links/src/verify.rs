@@ -9,13 +9,19 @@ mod logs;
 mod page;
 
 use crate::context::LinkContext;
+use crate::missing::log_starts::CopyStart;
+use crate::missing::{RECORDS_MISSING, names};
+use crate::problems::{Problem, Problems, Severity, source_error, unavailable, unreachable_source};
+use crate::settings::{Job, Selection};
 use comparison::Comparison;
 use cursor::{Cursor, Scope};
 use limits::{CALL_TIME, CALLS_MAX, PAGES_MAX};
 use logs::Logs;
 use raftline_kafka_client::{OffsetKind, printable};
+use raftline_proto::ids::Offset;
 use raftline_proto::link_api::{VerifyLinkRequest, VerifyLinkResponse};
-use raftline_proto::links::CopyPhase;
+use raftline_proto::links::{CopyPhase, LinkRecord};
+use raftline_proto::time::Timestamp;
 use raftline_services::links::LinkError;
 use std::sync::Arc;
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -56,6 +62,12 @@ pub(crate) async fn run(
         generation: topic_link.generation,
     };
 
+    let mut problems = Problems::default();
+    if request.check_selection && request.cursor.is_empty() {
+        let outcome = Box::pin(check_selection(context, &link, &mut problems)).await;
+        outcome.map_err(source_error)?;
+    }
+
     let mut logs = Box::pin(Logs::open(
         context,
         &link,
@@ -92,10 +104,33 @@ pub(crate) async fn run(
             .await?;
     }
 
-    worker.run(move || Ok(comparison.into_response())).await
+    let mut response = worker.run(move || Ok(comparison.into_response())).await?;
+    response.problems = problems.to_api();
+    Ok(response)
 }
 
-/// Chooses the offsets to compare: those that the link copied, and that both sides still have and have decided.
+/// Reports the topics and groups that the link selects, but lacks.
+async fn check_selection(
+    context: &LinkContext,
+    link: &LinkRecord,
+    problems: &mut Problems,
+) -> Result<(), Problem> {
+    let selection = Selection::of(link).await.map_err(unavailable)?;
+    let source = context.source(link).map_err(unreachable_source)?;
+    let job = Job {
+        context,
+        link,
+        selection: &selection,
+        source: &source,
+    };
+
+    names::check_copies(job, problems).await?;
+    names::check_topics(job, Severity::Error, problems).await?;
+    names::check_groups(job, Severity::Error, problems).await
+}
+
+/// Chooses the offsets to compare: those that the link copied, and that both sides still have and have decided. Reports
+/// the differences outside those offsets.
 async fn start(
     context: &LinkContext,
     logs: &mut Logs<'_>,
@@ -138,6 +173,15 @@ async fn start(
     cursor.is_compacted = logs.is_compacted().await?;
 
     let mut comparison = Comparison::new(cursor);
+    if source_start < copied.start
+        && let Some(start) = CopyStart::of(&topic, request.partition, Offset(copied.start))
+        && let Some(offset) =
+            Box::pin(logs.first_missing(start, Timestamp(context.now_ms()))).await?
+    {
+        let message = "the source has records from here to the start of the copy, which lacks them";
+        comparison.report(offset.0, (RECORDS_MISSING, message));
+    }
+
     if source_end < copied_end {
         comparison.report(
             source_end,

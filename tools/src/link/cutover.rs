@@ -21,8 +21,13 @@ pub(super) async fn promote(
     links: &LinkCalls,
     args: &CutoverArgs,
     wait: Duration,
+    accept_missing: bool,
 ) -> anyhow::Result<ExitCode> {
-    let response = poll(common, links, args, Cutover::Promotion, wait).await?;
+    let request = pb::CutoverRequest {
+        accept_missing,
+        ..request(args)
+    };
+    let response = poll(common, links, &request, Cutover::Promotion, wait).await?;
 
     report(common, args, Cutover::Promotion, &response)
 }
@@ -63,7 +68,14 @@ pub(super) async fn failover(
         );
     }
 
-    let mut response = poll(common, links, args, Cutover::Failover, Duration::ZERO).await?;
+    let mut response = poll(
+        common,
+        links,
+        &request(args),
+        Cutover::Failover,
+        Duration::ZERO,
+    )
+    .await?;
 
     // A closed topic has no lag, but the report must show for how long the source's records may be lost.
     for topic in &mut response.topics {
@@ -88,6 +100,7 @@ fn request(args: &CutoverArgs) -> pb::CutoverRequest {
         name: args.selection.name.clone(),
         topics: args.selection.topic_names.clone(),
         dry_run: args.dry_run,
+        accept_missing: false,
     }
 }
 
@@ -96,11 +109,10 @@ fn request(args: &CutoverArgs) -> pb::CutoverRequest {
 async fn poll(
     common: &GlobalOptions,
     links: &LinkCalls,
-    args: &CutoverArgs,
+    request: &pb::CutoverRequest,
     cutover: Cutover,
     wait: Duration,
 ) -> anyhow::Result<pb::CutoverResponse> {
-    let request = request(args);
     let progress = Progress::start("Checking the link");
     let blocked_deadline = Instant::now() + wait;
     let mut ending_since = None;
@@ -108,8 +120,8 @@ async fn poll(
 
     loop {
         let mut response = match cutover {
-            Cutover::Promotion => links.promote_link(&request).await?,
-            Cutover::Failover => links.failover_link(&request).await?,
+            Cutover::Promotion => links.promote_link(request).await?,
+            Cutover::Failover => links.failover_link(request).await?,
         };
 
         if ending_since.is_none() {
@@ -131,7 +143,7 @@ async fn poll(
             *ending_since.get_or_insert_with(Instant::now) + ENDING_WAIT + common.timeout()
         };
 
-        if args.dry_run || response.state() == CutoverState::Done || Instant::now() >= deadline {
+        if request.dry_run || response.state() == CutoverState::Done || Instant::now() >= deadline {
             return Ok(pb::CutoverResponse {
                 warnings,
                 ..response

@@ -1,6 +1,6 @@
 //! `raftline link verify`. The brokers compare the records, so none of them travels to this process.
 
-use super::{Selection, counted, status, verdict};
+use super::{Selection, counted, problems, status, verdict};
 use crate::failure::{Code, require};
 use crate::global_options::GlobalOptions;
 use crate::output::{self, table};
@@ -8,7 +8,7 @@ use crate::progress::Progress;
 use anyhow::Context as _;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use raftline_client::LinkCalls;
-use raftline_proto::link_api as pb;
+use raftline_proto::link_api::{self as pb, Severity};
 use serde::Serialize;
 use serde_json::json;
 use std::process::ExitCode;
@@ -24,6 +24,9 @@ struct Comparison {
     difference_count: u64,
     /// The first differences.
     differences: Vec<Difference>,
+    /// The findings about the whole link, which the first partition's request asks for.
+    #[serde(skip)]
+    problems: Vec<pb::Problem>,
 }
 
 #[derive(Serialize)]
@@ -58,6 +61,10 @@ pub(super) async fn run(
         );
     }
 
+    if let Some(first) = requests.first_mut() {
+        first.check_selection = selection.topic_names.is_empty();
+    }
+
     let total = requests.len();
     let progress = Progress::start("Comparing records");
     let comparisons: Vec<Comparison> = stream::iter(requests)
@@ -88,13 +95,20 @@ pub(super) async fn run(
         .map(|topic| topic.lag)
         .fold(0, u64::saturating_add);
 
+    let findings: Vec<pb::Problem> = comparisons
+        .iter()
+        .flat_map(|partition| partition.problems.clone())
+        .collect();
+    let is_complete = problems::count(&findings, Severity::Error) == 0;
+
     let mut text = format!(
         "Compared {} in {}: ",
         counted(records, "record"),
         counted(total, "partition")
     );
     text += &match differences {
-        0 => "no differences.\n".to_owned(),
+        0 if is_complete => "no differences.\n".to_owned(),
+        0 => "they are equal, but the link lacks topics or groups.\n".to_owned(),
         count => format!(
             "{}.\n\n{}\n{COPY_AGAIN}\n",
             counted(count, "difference"),
@@ -107,18 +121,21 @@ pub(super) async fn run(
             counted(lag, "record")
         );
     }
+    text += &problems::text(&findings);
 
+    let is_equal = differences == 0 && is_complete;
     let document = json!({
         "link": name,
-        "equal": differences == 0,
+        "equal": is_equal,
         "compared_records": records,
         "difference_count": differences,
         "lag": lag,
         "partitions": comparisons,
+        "problems": problems::documents(&findings),
     });
 
     common.print(&text, &document)?;
-    Ok(verdict(differences == 0))
+    Ok(verdict(is_equal))
 }
 
 /// Compares one partition, in as many calls as the broker needs.
@@ -145,6 +162,7 @@ async fn compare(
         comparison.end_offset = part.end_offset;
         comparison.compared_records += part.compared_records;
         comparison.difference_count += part.difference_count;
+        comparison.problems.extend(part.problems);
 
         let space = DIFFERENCES_LISTED_MAX - comparison.differences.len();
         for pb::Difference {

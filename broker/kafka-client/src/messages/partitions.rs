@@ -4,13 +4,15 @@ use super::Request;
 use crate::error::{ClientError, KafkaCode};
 use crate::limits::{BROKERS_MAX, HOST_BYTES_MAX};
 use crate::types::{
-    EpochEnd, EpochQuery, Metadata, OffsetKind, PartitionMetadata, TopicMetadata, TopicPartition,
+    EpochEnd, EpochQuery, Metadata, OffsetKind, PartitionMetadata, TimedOffset, TopicMetadata,
+    TopicPartition,
 };
 use crate::wire::{CONSUMER, Decoder, Encoder, NO_EPOCH, Result};
 use raftline_kafka::api::Api;
 use raftline_kafka::error::ErrorCode;
 use raftline_kafka::uuid::Uuid;
 use raftline_proto::ids::{Offset, TopicId};
+use raftline_proto::time::Timestamp;
 use std::ops::RangeInclusive;
 
 /// A request for the named topics, or for all topics.
@@ -114,6 +116,47 @@ impl Request for ListOffsets {
 
             let offset = offset.ok_or_else(|| ClientError::malformed("an offset is negative"));
             Ok((partition, status.and(offset)))
+        })
+    }
+}
+
+/// A request for each partition's first record at or after a time.
+pub(crate) struct SearchByTime;
+
+impl Request for SearchByTime {
+    type Item = (TopicPartition, Timestamp);
+    type Answer = (TopicPartition, Result<Option<TimedOffset>>);
+
+    const API: Api = Api::ListOffsets;
+    const NAME: &'static str = "ListOffsets";
+    const VERSIONS: RangeInclusive<i16> = 4..=5;
+
+    fn encode(&self, items: &[Self::Item], output: &mut Encoder) {
+        output.i32(CONSUMER);
+        output.i8(0);
+        output.partitions(
+            items,
+            |item| &item.0,
+            |output, item| {
+                output.i32(NO_EPOCH);
+                // Negative values would ask for the log's ends.
+                output.i64(item.1.get().max(0));
+            },
+        );
+    }
+
+    fn decode(_: &[Self::Item], input: &mut Decoder<'_>) -> Result<Vec<Self::Answer>> {
+        let _throttle = input.i32()?;
+        input.partitions(|input, topic| {
+            let partition = input.partition(topic)?;
+            let status = input.status()?;
+            let timestamp = Timestamp(input.i64()?);
+            let found = input
+                .offset()?
+                .map(|offset| TimedOffset { offset, timestamp });
+            let _epoch = input.epoch()?;
+
+            Ok((partition, status.map(|()| found)))
         })
     }
 }

@@ -61,6 +61,50 @@ async fn a_thousand_partitions_take_one_request_and_only_failures_are_repeated()
     }
 }
 
+/// Answers each partition's query with its timestamp plus 10 as the offset. Partition 1 has no such record.
+fn echoed_timestamps(call: &Call) -> Vec<u8> {
+    use kafka::list_offsets_response::{ListOffsetsPartitionResponse, ListOffsetsTopicResponse};
+
+    let topic = call.request::<kafka::ListOffsetsRequest>().topics.remove(0);
+    let partitions = topic.partitions.iter().map(|wanted| {
+        let offset = match wanted.partition_index {
+            1 => -1,
+            _ => wanted.timestamp + 10,
+        };
+
+        ListOffsetsPartitionResponse::default()
+            .with_partition_index(wanted.partition_index)
+            .with_timestamp(wanted.timestamp)
+            .with_offset(offset)
+    });
+    let topic = ListOffsetsTopicResponse::default()
+        .with_name(topic.name.clone())
+        .with_partitions(partitions.collect());
+
+    call.reply(kafka::ListOffsetsResponse::default().with_topics(vec![topic]))
+}
+
+#[tokio::test]
+async fn each_partition_is_searched_for_its_own_time() {
+    let server = Server::start(KAFKA_2_1, None, echoed_timestamps).await;
+    let source = server.source(Credentials::default());
+    let queries = [(0, 5), (1, 5), (2, -2)]
+        .map(|(index, time)| (TopicPartition::new("orders", index), Timestamp(time)));
+
+    let found = source.search_by_time(&queries).await.unwrap();
+
+    let record = |offset, time| {
+        Ok(Some(TimedOffset {
+            offset: Offset(offset),
+            timestamp: Timestamp(time),
+        }))
+    };
+    assert_eq!(
+        Vec::from_iter(found.into_values()),
+        [record(15, 5), Ok(None), record(10, 0)]
+    );
+}
+
 fn coordinator(call: &Call) -> Vec<u8> {
     use kafka::find_coordinator_response::Coordinator;
     use kafka::offset_fetch_response::*;

@@ -3,17 +3,20 @@
 use super::limits::{FETCH_BYTES, FETCH_WAIT, PAGE_RECORDS_MAX, READ_ATTEMPTS_MAX};
 use super::page::{Fetched, Side};
 use crate::context::LinkContext;
+use crate::missing::log_starts::{CopyStart, missing_offsets};
 use raftline_kafka_client::{
     ClientError, Connection, ErrorCode, FetchPartition, FetchRequest, Isolation, OffsetKind,
     Source, TopicPartition,
 };
 use raftline_proto::ids::{GroupId, Offset, TopicId};
 use raftline_proto::links::LinkRecord;
+use raftline_proto::time::Timestamp;
 use raftline_services::broker::Broker;
 use raftline_services::inquiry::{BrowseFrom, Inquiry};
 use raftline_services::inspection::excerpts::Excerpt;
 use raftline_services::links::LinkError;
 use raftline_shard::image::TopicImage;
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::slice;
 use std::sync::Arc;
@@ -111,6 +114,21 @@ impl<'a> Logs<'a> {
     /// Returns the copy's offsets from its log start to its last stable offset.
     pub(super) async fn target_offsets(&self) -> Result<Range<u64>, LinkError> {
         Ok(self.read_target(0, 1).await?.offsets)
+    }
+
+    /// Returns the source's first record below the copy's start that the copy should have.
+    pub(super) async fn first_missing(
+        &self,
+        start: CopyStart,
+        now: Timestamp,
+    ) -> Result<Option<Offset>, LinkError> {
+        let starts = BTreeMap::from([(self.partition.clone(), start)]);
+        let mut missing = missing_offsets(&self.source, &starts, now)
+            .await
+            .map_err(source_failure)?;
+
+        let offsets = missing.remove(&self.partition).transpose();
+        Ok(offsets.map_err(source_failure)?.map(|range| range.start))
     }
 
     pub(super) async fn source_offset(&mut self, kind: OffsetKind) -> Result<u64, LinkError> {

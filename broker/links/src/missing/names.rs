@@ -1,0 +1,195 @@
+//! Compares a link's patterns with the source's topics and groups.
+
+use super::{GROUP_MISSING, TOPIC_MISSING};
+use crate::limits::NAMES_AT_ONCE;
+use crate::pattern::Pattern;
+use crate::problems::{Problem, Problems, Severity, problem, unreachable_source, warning};
+use crate::settings::{Job, Selection, is_reserved};
+use crate::{groups, topics};
+use raftline_kafka_client::{ClientError, ErrorCode, Stability};
+use std::collections::BTreeSet;
+
+/// Reports with `severity` the named topics that the source does not show. Warns of patterns that match nothing.
+pub(crate) async fn check_topics(
+    job: Job<'_>,
+    severity: Severity,
+    problems: &mut Problems,
+) -> Result<(), Problem> {
+    if job.selection.topics.iter().all(Pattern::is_default) {
+        return Ok(());
+    }
+
+    let listed = job
+        .source
+        .metadata(None)
+        .await
+        .map_err(unreachable_source)?;
+    let mut existing = BTreeSet::new();
+    for topic in &listed.topics {
+        if !is_reserved(topic) {
+            existing.insert(topic.name.as_str());
+        }
+    }
+
+    // A topic may be deleted on the source after its promotion. Before that, its partitions stop.
+    let image = job.context.broker.view.image();
+    let copies = topics::of_link(&image, job.link);
+    if image.links.get(&job.link.name).is_some() {
+        existing.extend(copies.iter().map(|topic| topic.name.as_str()));
+    }
+
+    warn_of_unmatched(&job.selection.topics, &existing, "topic", problems);
+    let absent = absent_topics(job.selection, &existing);
+    if absent.is_empty() {
+        return Ok(());
+    }
+
+    // A listing omits the topics that the user may not describe. Only a request by name is refused.
+    let described = job.source.metadata(Some(&absent)).await.unwrap_or_default();
+    for name in &absent {
+        let is_denied = described.topics.iter().any(|topic| {
+            topic.name == *name
+                && topic
+                    .error
+                    .is_some_and(|code| code == ErrorCode::TopicAuthorizationFailed)
+        });
+
+        let (message, next_step) = if is_denied {
+            (
+                "the link names this topic, but its user may not describe it",
+                "Grant `read` and `describe-configs` on the source, or promote without it with --accept-missing",
+            )
+        } else {
+            (
+                "the link names this topic, but the source has no such topic that a link can copy",
+                "Correct the link's --topics, or promote without it with --accept-missing",
+            )
+        };
+        problems.add(problem(severity, TOPIC_MISSING, name, message, next_step));
+    }
+
+    Ok(())
+}
+
+/// Reports with `severity` the named groups that the source does not show. Warns of patterns that match nothing.
+pub(crate) async fn check_groups(
+    job: Job<'_>,
+    severity: Severity,
+    problems: &mut Problems,
+) -> Result<(), Problem> {
+    let patterns = &job.selection.groups;
+    if patterns.iter().all(Pattern::is_default) {
+        return Ok(());
+    }
+
+    let listed = groups::list(job).await?;
+    let existing: BTreeSet<&str> = listed.iter().map(|group| group.name.as_str()).collect();
+    warn_of_unmatched(patterns, &existing, "group", problems);
+
+    let mut absent = absent_names(patterns, &existing);
+    absent.truncate(NAMES_AT_ONCE);
+    let answers = job
+        .source
+        .committed_offsets(&absent, Stability::Any)
+        .await
+        .unwrap_or_default();
+
+    for name in &absent {
+        let refusal = answers.get(name).and_then(|answer| answer.as_ref().err());
+        let is_denied =
+            refusal.and_then(ClientError::code) == Some(ErrorCode::GroupAuthorizationFailed);
+
+        let (message, next_step) = if is_denied {
+            (
+                "the link names this group, but its user may not describe it",
+                "Grant `describe` on the source, or promote without it with --accept-missing",
+            )
+        } else if Box::pin(groups::has_local_offsets(job, name)).await {
+            // The group has moved to this cluster, or has expired on the source since it was copied.
+            continue;
+        } else {
+            (
+                "the link names this group, but the source has no such group",
+                "Correct the link's --groups, or promote without it with --accept-missing",
+            )
+        };
+        problems.add(problem(severity, GROUP_MISSING, name, message, next_step));
+    }
+
+    Ok(())
+}
+
+/// Warns of the source's topics and partitions that the link selects, but lacks. A named topic is an error.
+pub(crate) async fn check_copies(job: Job<'_>, problems: &mut Problems) -> Result<(), Problem> {
+    let listed = job
+        .source
+        .metadata(None)
+        .await
+        .map_err(unreachable_source)?;
+    let image = job.context.broker.view.image();
+
+    for topic in &listed.topics {
+        let is_copied = image.topics.named(&topic.name).is_some_and(|local| {
+            topics::belongs(local, job.link) && local.partitions.len() >= topic.partitions.len()
+        });
+        if is_copied || !job.selection.has_topic(topic) {
+            continue;
+        }
+
+        let patterns = &job.selection.topics;
+        let severity = if patterns.iter().any(|pattern| pattern.has_name(&topic.name)) {
+            Severity::Error
+        } else {
+            Severity::Warning
+        };
+        problems.add(problem(
+            severity,
+            "not_copied",
+            &topic.name,
+            "the topic or some of its partitions are not copied",
+            "Wait for the link, or resolve the problem that `raftline link describe` shows",
+        ));
+    }
+
+    Ok(())
+}
+
+/// Returns the first of the named topics that are neither in `existing` nor excluded.
+pub(super) fn absent_topics(selection: &Selection, existing: &BTreeSet<&str>) -> Vec<String> {
+    let mut absent = absent_names(&selection.topics, existing);
+    absent.retain(|name| !selection.excludes_topic(name));
+    absent.truncate(NAMES_AT_ONCE);
+    absent
+}
+
+fn absent_names(patterns: &[Pattern], existing: &BTreeSet<&str>) -> Vec<String> {
+    let absent: BTreeSet<String> = patterns
+        .iter()
+        .flat_map(|pattern| pattern.absent_names(existing))
+        .collect();
+
+    absent.into_iter().collect()
+}
+
+/// Skips the patterns with plain names, each of which is reported by itself.
+fn warn_of_unmatched(
+    patterns: &[Pattern],
+    existing: &BTreeSet<&str>,
+    kind: &str,
+    problems: &mut Problems,
+) {
+    for pattern in patterns {
+        if pattern.is_default() || existing.iter().any(|name| pattern.matches(name)) {
+            continue;
+        }
+
+        if pattern.absent_names(existing).is_empty() {
+            problems.add(warning(
+                "pattern_unmatched",
+                &pattern.text,
+                format!("the pattern matches no {kind} that the link's user may describe"),
+                "Check the pattern, and the user's permissions on the source",
+            ));
+        }
+    }
+}
