@@ -12,7 +12,7 @@ use crate::messages::access::{DescribeAcls, DescribeClientQuotas, DescribeUserSc
 use crate::messages::configs::{DescribeConfigs, Resource, SetTopicConfig};
 use crate::messages::groups::{ListGroups, OffsetFetch};
 use crate::messages::partitions::{
-    DescribeLogDirs, ListOffsets, OffsetForLeaderEpoch, SearchByTime,
+    DescribeLogDirs, ListLocalStarts, ListOffsets, OffsetForLeaderEpoch, SearchByTime,
 };
 use crate::messages::{outcomes, single};
 use crate::registry::{Pacer, RegistryClient};
@@ -108,6 +108,17 @@ impl Source {
         kind: OffsetKind,
     ) -> Result<Outcomes<TopicPartition, Offset>> {
         routes::ask_owners(&self.pool, &ListOffsets(kind), partitions, |partition| {
+            partition
+        })
+        .await
+    }
+
+    /// Looks up the offsets below which only tiered storage has the records. Kafka before 3.5 does not support this.
+    pub async fn local_starts(
+        &self,
+        partitions: &[TopicPartition],
+    ) -> Result<Outcomes<TopicPartition, Offset>> {
+        routes::ask_owners(&self.pool, &ListLocalStarts, partitions, |partition| {
             partition
         })
         .await

@@ -1,5 +1,7 @@
 //! Reports the problems that a link would have, without changing either cluster.
 
+mod disk_space;
+
 use crate::context::{LinkContext, Mode};
 use crate::limits::{NAMES_AT_ONCE, SCHEMA_CHECK_TIMEOUT};
 use crate::missing::names;
@@ -10,20 +12,12 @@ use crate::settings::{Job, Selection, identify_source, to_record};
 use crate::topics::count;
 use crate::{access, groups, schemas, topics};
 use raftline_coordinators::consumer_groups::types::ListGroups;
-use raftline_kafka_client::{ClientError, ConfigSource, GroupListing, Stability};
+use raftline_kafka_client::{ClientError, CommittedOffset, ConfigSource, GroupListing, Stability};
 use raftline_proto::access::ScramMechanism;
 use raftline_proto::link_api::{CheckLinkRequest, CheckLinkResponse, SourceTopic};
-use raftline_services::inquiry::Inquiry;
 use raftline_services::links::LinkError;
-use serde::Deserialize;
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::sync::Arc;
-
-/// A part of the answer to [`Inquiry::Broker`].
-#[derive(Deserialize)]
-struct DiskReport {
-    disk_free_bytes: u64,
-}
 
 pub(crate) async fn run(
     context: &LinkContext,
@@ -101,10 +95,10 @@ async fn survey(job: Job<'_>, problems: &mut Problems) -> CheckLinkResponse {
     let topics = check_topics(job, problems).await;
     response.topics = problems.note(topics).unwrap_or_default();
 
-    let required_bytes = check_disk(job, &mut response.topics, problems).await;
+    let required_bytes = Box::pin(disk_space::check(job, &mut response.topics, problems)).await;
     response.required_bytes = problems.note(required_bytes);
 
-    let groups = check_groups(job, problems).await;
+    let groups = check_groups(job, &response.topics, problems).await;
     response.groups = problems.note(groups).map_or(0, count);
 
     let subjects = check_schemas(job, problems).await;
@@ -118,61 +112,6 @@ async fn survey(job: Job<'_>, problems: &mut Problems) -> CheckLinkResponse {
 
     check_omissions(job, problems).await;
     response
-}
-
-/// Fills in the topics' sizes, and returns the space that all their replicas need.
-async fn check_disk(
-    job: Job<'_>,
-    topics: &mut [SourceTopic],
-    problems: &mut Problems,
-) -> Result<u64, Problem> {
-    let broker = &job.context.broker;
-    let partitions = job
-        .source
-        .partition_sizes()
-        .await
-        .map_err(|cause| unchecked("the topics' sizes", &cause))?;
-
-    let mut sizes: BTreeMap<Arc<str>, u64> = BTreeMap::new();
-    for (partition, bytes) in partitions {
-        let size = sizes.entry(partition.topic).or_default();
-        *size = size.saturating_add(bytes);
-    }
-    for topic in topics.iter_mut() {
-        topic.bytes = sizes.get(topic.name.as_str()).copied();
-    }
-
-    let bytes = topics
-        .iter()
-        .filter_map(|topic| topic.bytes)
-        .fold(0, u64::saturating_add);
-    let required = bytes.saturating_mul(broker.cluster.default_replication().into());
-
-    let nodes: Vec<_> = broker.view.image().brokers.keys().copied().collect();
-    let disks = broker
-        .inspection
-        .inquire_all::<DiskReport>(nodes, &Inquiry::Broker)
-        .await;
-    let free = disks
-        .into_values()
-        .flatten()
-        .map(|disk| disk.disk_free_bytes.saturating_sub(broker.reserve_bytes))
-        .fold(0, u64::saturating_add);
-    if required > free {
-        let message = format!(
-            "the copies need {} MiB, but the reachable brokers have {} MiB free",
-            required >> 20,
-            free >> 20
-        );
-        problems.add(error(
-            "disk_space",
-            "",
-            message,
-            "Add disk space, or select fewer topics",
-        ));
-    }
-
-    Ok(required)
 }
 
 async fn check_schemas(job: Job<'_>, problems: &mut Problems) -> Result<usize, Problem> {
@@ -191,7 +130,11 @@ async fn check_schemas(job: Job<'_>, problems: &mut Problems) -> Result<usize, P
         })?
 }
 
-async fn check_groups(job: Job<'_>, problems: &mut Problems) -> Result<usize, Problem> {
+async fn check_groups(
+    job: Job<'_>,
+    topics: &[SourceTopic],
+    problems: &mut Problems,
+) -> Result<usize, Problem> {
     let listings = groups::list(job).await?;
     let local = job
         .context
@@ -218,14 +161,40 @@ async fn check_groups(job: Job<'_>, problems: &mut Problems) -> Result<usize, Pr
         }
     }
 
+    let selected: BTreeSet<&str> = topics.iter().map(|topic| topic.name.as_str()).collect();
+    let bytes_max = job.context.broker.groups.config().offset_metadata_bytes_max;
     for chunk in listings.chunks(NAMES_AT_ONCE) {
         for (name, offsets) in groups::source_offsets(job, chunk, Stability::Any).await {
-            problems
-                .note(offsets.map_err(|cause| unreadable("the group's offsets", &name, &cause)));
+            let offsets = offsets.map_err(|cause| unreadable("the group's offsets", &name, &cause));
+            let mut offsets = problems.note(offsets).unwrap_or_default();
+
+            offsets.retain(|offset| selected.contains(&*offset.partition.topic));
+            problems.note(check_metadata(&name, &offsets, bytes_max));
         }
     }
 
     Ok(listings.len())
+}
+
+fn check_metadata(
+    group: &str,
+    offsets: &[CommittedOffset],
+    bytes_max: usize,
+) -> Result<(), Problem> {
+    let sizes = offsets.iter().map(|offset| offset.metadata.len());
+    let bytes = sizes.max().unwrap_or(0);
+    if bytes <= bytes_max {
+        return Ok(());
+    }
+
+    Err(error(
+        "offset_metadata",
+        group,
+        format!(
+            "an offset has {bytes} bytes of metadata, but this cluster accepts only {bytes_max}"
+        ),
+        "Raise --offset-metadata-max-bytes on every broker, or remove the group from the link's patterns",
+    ))
 }
 
 fn check_group_type(group: &GroupListing) -> Result<(), Problem> {

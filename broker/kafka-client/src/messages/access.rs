@@ -101,7 +101,8 @@ impl Request for DescribeUserScramCredentials {
     const VERSIONS: RangeInclusive<i16> = 0..=0;
 
     fn encode(&self, _: &[Self::Item], output: &mut Encoder) {
-        output.size(None);
+        // An empty list means all users, as null does. Kafka never answers a null list if it denies the request.
+        output.size(Some(0));
     }
 
     fn decode(_: &[Self::Item], input: &mut Decoder<'_>) -> Result<Vec<Self::Answer>> {

@@ -120,6 +120,35 @@ impl Request for ListOffsets {
     }
 }
 
+/// A request for the first offset that each partition's leader has on its own disk.
+pub(crate) struct ListLocalStarts;
+
+impl Request for ListLocalStarts {
+    type Item = TopicPartition;
+    type Answer = (TopicPartition, Result<Offset>);
+
+    const API: Api = Api::ListOffsets;
+    const NAME: &'static str = "ListOffsets";
+    const VERSIONS: RangeInclusive<i16> = 8..=8;
+
+    fn encode(&self, items: &[Self::Item], output: &mut Encoder) {
+        output.i32(CONSUMER);
+        output.i8(0);
+        output.partitions(
+            items,
+            |partition| partition,
+            |output, _| {
+                output.i32(NO_EPOCH);
+                output.i64(EARLIEST_LOCAL);
+            },
+        );
+    }
+
+    fn decode(items: &[Self::Item], input: &mut Decoder<'_>) -> Result<Vec<Self::Answer>> {
+        ListOffsets::decode(items, input)
+    }
+}
+
 /// A request for each partition's first record at or after a time.
 pub(crate) struct SearchByTime;
 
@@ -313,3 +342,6 @@ fn partition(input: &mut Decoder<'_>) -> Result<PartitionMetadata> {
         replica_count,
     })
 }
+
+/// The timestamp that asks for the local log start offset (KIP-405).
+const EARLIEST_LOCAL: i64 = -4;

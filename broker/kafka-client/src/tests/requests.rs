@@ -105,6 +105,19 @@ async fn each_partition_is_searched_for_its_own_time() {
     );
 }
 
+#[tokio::test]
+async fn only_a_source_with_tiered_storage_is_asked_for_local_starts() {
+    let partitions = [TopicPartition::new("orders", 0)];
+
+    for (release, expected) in [(LATEST, Some(Offset(6))), (KAFKA_2_1, None)] {
+        let server = Server::start(release, None, echoed_timestamps).await;
+        let source = server.source(Credentials::default());
+
+        let mut starts = source.local_starts(&partitions).await.unwrap();
+        assert_eq!(starts.remove(&partitions[0]).unwrap().ok(), expected);
+    }
+}
+
 fn coordinator(call: &Call) -> Vec<u8> {
     use kafka::find_coordinator_response::Coordinator;
     use kafka::offset_fetch_response::*;
@@ -426,7 +439,7 @@ fn administrator(call: &Call) -> Vec<u8> {
             assert_eq!(
                 call.request::<kafka::DescribeUserScramCredentialsRequest>()
                     .users,
-                None
+                Some(Vec::new())
             );
             let mut response = kafka::DescribeUserScramCredentialsResponse::default();
             add(&mut response.results).user = "ann".into();
