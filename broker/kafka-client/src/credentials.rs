@@ -29,6 +29,7 @@ pub struct Credentials {
     /// An error here affects only a link that has an HTTPS registry.
     registry_tls: Option<Result<Arc<ClientConfig>, ClientError>>,
     registry_url: Option<String>,
+    has_known_key: bool,
     fingerprint: [u8; 32],
 }
 
@@ -49,6 +50,12 @@ impl Credentials {
     /// Reads the file `name` and the PEM files that it names, which must all lie inside `secrets_dir`. Blocks on disk I/O.
     pub fn load(secrets_dir: Option<&Path>, name: &str) -> Result<Self, ClientError> {
         Self::read(secrets_dir, name).map_err(|cause| unusable(name, &cause))
+    }
+
+    /// Returns whether the file has any setting that a link uses. A file without one is probably the wrong file.
+    #[must_use]
+    pub const fn has_known_key(&self) -> bool {
+        self.has_known_key
     }
 
     /// Returns the first URL of `schema.registry.url`, unless that setting contains a login.
@@ -114,6 +121,10 @@ impl Credentials {
             .and_then(|urls| urls.split([',', ' ']).next())
             .map(str::to_owned);
         let registry_login = registry_login(&properties, login.as_ref())?;
+        let has_known_key = protocol.is_some()
+            || registry_url.is_some()
+            || registry_login.is_some()
+            || registry_tls.is_some();
 
         Ok(Self {
             tls,
@@ -121,6 +132,7 @@ impl Credentials {
             registry_login,
             registry_tls,
             registry_url,
+            has_known_key,
             fingerprint: directory.fingerprint,
         })
     }

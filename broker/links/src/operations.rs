@@ -3,7 +3,7 @@
 use crate::context::{LinkContext, Mode, has_same_source};
 use crate::limits::OPERATION_TIMEOUT;
 use crate::problems::{Problems, source_error};
-use crate::settings::{Job, Selection, identify_source, to_record};
+use crate::settings::{Job, Selection, check_credentials, identify_source, to_record};
 use crate::statuses::Statuses;
 use crate::{check, cutover, description, reversal, topics, verify};
 use raftline_kafka_client::Source;
@@ -182,6 +182,8 @@ async fn update(
             .await
             .map_err(source_error)?;
         check_registry_url(&link, &source)?;
+    } else if let Ok(source) = context.new_source(&link) {
+        check_credentials(&link, &source).map_err(source_error)?;
     }
 
     let action = LinkAction::Update {

@@ -39,8 +39,15 @@ impl Selection {
 
     pub(crate) fn has_topic(&self, topic: &TopicMetadata) -> bool {
         let name = topic.name.as_str();
+        let is_vendors = VENDOR_PREFIXES
+            .iter()
+            .any(|prefix| name.starts_with(*prefix));
+        let selects = |pattern: &Pattern| {
+            pattern.matches(name)
+                && (!is_vendors || pattern.text.starts_with('_') || pattern.has_name(name))
+        };
 
-        !is_reserved(topic) && matches_any(&self.topics, name) && !self.excludes_topic(name)
+        !is_reserved(topic) && self.topics.iter().any(selects) && !self.excludes_topic(name)
     }
 
     pub(crate) fn excludes_topic(&self, name: &str) -> bool {
@@ -72,6 +79,8 @@ pub(crate) async fn identify_source(
     link: &mut LinkRecord,
 ) -> Result<(Source, Metadata), Problem> {
     let source = context.new_source(link).map_err(unreachable_source)?;
+    check_credentials(link, &source)?;
+
     let metadata = source
         .metadata(Some(&[]))
         .await
@@ -87,6 +96,25 @@ pub(crate) async fn identify_source(
 
     link.source_cluster.clone_from(&metadata.cluster_id);
     Ok((source, metadata))
+}
+
+/// Rejects a credentials file that would silently mean plaintext. A running link does not call this, and keeps working.
+pub(crate) fn check_credentials(link: &LinkRecord, source: &Source) -> Result<(), Problem> {
+    if let Some(name) = &link.credentials
+        && !source.credentials().has_known_key()
+    {
+        return Err(error(
+            "credentials",
+            "",
+            format!(
+                "the credentials file `{}` has no key that a link uses",
+                printable(name)
+            ),
+            "Set security.protocol in the file, even for PLAINTEXT, or remove the file from the link",
+        ));
+    }
+
+    Ok(())
 }
 
 /// Converts a request's settings. The source's cluster id is left empty.
@@ -177,6 +205,28 @@ fn matches_any(patterns: &[Pattern], name: &str) -> bool {
 const FOREIGN_INTERNAL_TOPICS: [&str; 3] =
     ["_schemas", "__cluster_metadata", "__remote_log_metadata"];
 
+/// The prefixes of the topics that a vendor's own services write, often without a pause. Only a pattern that names such
+/// a topic or begins with `_` selects it. ksqlDB's `_confluent-ksql-` topics hold an application's state.
+const VENDOR_PREFIXES: [&str; 17] = [
+    "__CruiseControl",
+    "__KafkaCruiseControl",
+    "__amazon_msk_",
+    "__confluent.support.metrics",
+    "__redpanda.",
+    "__strimzi",
+    "_confluent-command",
+    "_confluent-controlcenter",
+    "_confluent-license",
+    "_confluent-link-metadata",
+    "_confluent-metrics",
+    "_confluent-monitoring",
+    "_confluent-telemetry",
+    "_confluent-tier-state",
+    "_confluent_balancer_",
+    "_redpanda",
+    "strimzi.cruisecontrol.",
+];
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -197,6 +247,9 @@ mod tests {
             "_schemas",
             "__consumer_offsets",
             "__audit",
+            "__amazon_msk_canary",
+            "_confluent-metrics",
+            "_confluent-ksql-default__command_topic",
         ];
         names.retain(|name| {
             selection.has_topic(&TopicMetadata {
@@ -205,8 +258,33 @@ mod tests {
             })
         });
 
-        assert_eq!(names, ["orders", "tmp2"]);
+        assert_eq!(
+            names,
+            ["orders", "tmp2", "_confluent-ksql-default__command_topic"]
+        );
         assert!(selection.has_group("büro"));
+    }
+
+    #[test]
+    fn a_vendors_topic_is_selected_only_on_purpose() {
+        let canary = TopicMetadata {
+            name: "__amazon_msk_canary".to_owned(),
+            ..TopicMetadata::default()
+        };
+
+        for (pattern, is_selected) in [
+            (".+", false),
+            ("__amazon.*", true),
+            ("orders|__amazon_msk_canary", true),
+        ] {
+            let link = LinkRecord {
+                topics: vec![pattern.to_owned()],
+                ..LinkRecord::default()
+            };
+            let selection = Selection::compile(&link).unwrap();
+
+            assert_eq!(selection.has_topic(&canary), is_selected, "{pattern}");
+        }
     }
 
     #[test]

@@ -130,7 +130,15 @@ pub(super) async fn create(
             "Created link {name}, which copies {selected}.\nFollow it with `raftline link describe {name}`.\n"
         )
     };
-    text += &problems::text(&created.problems);
+
+    // The command has succeeded unless it is a dry run, so its findings are not printed as errors.
+    let mut shown = created.problems.clone();
+    for problem in &mut shown {
+        if !dry_run && problem.severity() == Severity::Error {
+            problem.set_severity(Severity::Warning);
+        }
+    }
+    text += &problems::text(&shown);
 
     let document = json!({
         "link": name,

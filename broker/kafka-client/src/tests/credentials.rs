@@ -107,6 +107,20 @@ fn mistakes_get_advice_without_the_secret() {
 }
 
 #[test]
+fn a_file_without_a_known_key_is_recognised_but_stays_usable() {
+    for (text, has_known_key) in [
+        ("", false),
+        ("bootstrap.servers=kafka:9092\nsecurity_protocol=SSL", false),
+        (r#"{"security.protocol": "SSL"}"#, false),
+        ("security.protocol=PLAINTEXT", true),
+        ("basic.auth.user.info=a:b", true),
+        ("schema.registry.url=http://registry", true),
+    ] {
+        assert_eq!(load(text).unwrap().has_known_key(), has_known_key, "{text}");
+    }
+}
+
+#[test]
 fn files_must_lie_inside_the_directory_and_edits_are_noticed() {
     let parent = tempfile::tempdir().unwrap();
     let root = parent.path().join("secrets");
