@@ -7,7 +7,7 @@ from .sites import FOUND_ERROR, Link, Site, codes, eventually, same
 
 def topics_and_configs() -> None:
     with Site() as east, Site() as west:
-        east.ok("topic create orders audit taken skipped -c retention.ms=111111111")
+        east.ok("topic create orders audit taken skipped _confluent-metrics -c retention.ms=111111111")
         west.ok("topic create taken")
         east.ok("produce orders -K : -H via=web -z zstd --timestamp '3 hours ago'", "ann:tea\nbob:milk\n")
         same(codes(west.json(f"link check --source {east.bootstrap}", FOUND_ERROR)["problems"]), {("topic_exists", "taken")})

@@ -157,14 +157,19 @@ def diverged_source() -> None:
         east.produce("orders", "lost")
         link = Link(east, west)
         link.wait_for_copy("orders")
+        east.commit("billing", "orders", 1)
+        eventually(lambda: west.offsets("billing"), ["orders,0,1"])
 
         # When the link looks again, the source's log is longer than the copy.
         link.pause()
         east.recover_from_stale_replica("orders/0")
         east.produce("orders", "b")
         east.produce("orders", "c")
+        east.commit("billing", "orders", 2)
         west.ok("link resume dr")
         link.wait_for_stop("orders", "diverged", "raftline topic delete orders")
+        link.wait_for_offsets()
+        same(west.offsets("billing"), ["orders,0,1"])
         same(west.records("orders"), ["0:a", "1:lost"])
 
         west.ok("topic delete orders")

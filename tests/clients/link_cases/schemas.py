@@ -1,11 +1,13 @@
 """Copies of a schema registry."""
 
+import collections
 import contextlib
 import http.server
 import json
 import threading
+import time
 import urllib.error
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
 from .sites import FOUND_ERROR, Link, Site, codes, eventually, same
 
@@ -69,8 +71,8 @@ def schema_conflict() -> None:
 
 
 @contextlib.contextmanager
-def slow_proxy(site: Site, hanging_paths: set[str]) -> Iterator[str]:
-    """Yields the URL of a proxy for the site's registry, which never answers requests for some paths."""
+def slow_proxy(site: Site, hanging_paths: set[str], admits: Callable[[], bool] = lambda: True) -> Iterator[str]:
+    """Yields the URL of a proxy for the site's registry, which never answers requests for some paths, and may refuse others."""
     release = threading.Event()
 
     class Handler(http.server.BaseHTTPRequestHandler):
@@ -80,6 +82,12 @@ def slow_proxy(site: Site, hanging_paths: set[str]) -> Iterator[str]:
                 return
 
             with contextlib.suppress(OSError):
+                if not admits():
+                    self.send_response(429)
+                    self.send_header("Retry-After", "1")
+                    self.end_headers()
+                    return
+
                 try:
                     body = json.dumps(site.registry(self.path)).encode()
                 except urllib.error.HTTPError as error:
@@ -94,7 +102,10 @@ def slow_proxy(site: Site, hanging_paths: set[str]) -> Iterator[str]:
         def log_message(self, *_: object) -> None:
             """Keeps the requests out of the test's output."""
 
-    with http.server.ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
+    class Server(http.server.ThreadingHTTPServer):
+        request_queue_size = 64
+
+    with Server(("127.0.0.1", 0), Handler) as server:
         threading.Thread(target=server.serve_forever, daemon=True).start()
         try:
             yield f"http://127.0.0.1:{server.server_port}"
@@ -116,3 +127,28 @@ def slow_registry() -> None:
         east.produce("orders", "a")
         west.ok("link promote dr")
         same(west.registry("/subjects/price/versions"), [1, 2])
+
+
+def rate_limited_registry() -> None:
+    """The registry allows 75 requests per second, as Confluent Cloud's does."""
+    limit = 75
+    requests: collections.Counter[int] = collections.Counter()
+    lock = threading.Lock()
+
+    def admits() -> bool:
+        second = int(time.monotonic())
+        with lock:
+            requests[second] += 1
+            return requests[second] <= limit
+
+    with Site() as east, Site() as west, slow_proxy(east, set(), admits) as url:
+        east.ok("topic create orders")
+        for number in range(200):
+            register(east, f"subject{number}")
+
+        Link(east, west, f"--registry {url}")
+        west.ok("link promote dr --wait 150")
+        same(west.registry("/subjects"), east.registry("/subjects"))
+
+    refused = sum(max(count - limit, 0) for count in requests.values())
+    assert refused < requests.total() / 10, requests

@@ -18,6 +18,8 @@ BROKER = pathlib.Path(os.environ.get("RAFTLINED", TARGET / "debug/raftlined"))
 TIMEOUT = 60
 # The exit code of a check that found an error.
 FOUND_ERROR = 10
+# The options of a topic that is compacted at once, on a site with a short `cleanup-interval-ms`.
+COMPACTED = "-c cleanup.policy=compact -c max.compaction.lag.ms=100"
 
 
 def same(found: object, expected: object) -> None:
@@ -43,12 +45,24 @@ def codes(problems: list[dict[str, str]]) -> set[tuple[str, str]]:
 class Site(Cluster):
     """A cluster with every listener, which runs inside a `with` block on any thread."""
 
+    # The flags without a value.
+    switches: tuple[str, ...] = ()
+
     def __init__(self, size: int = 1) -> None:
         # The base class's constructor works only on the main thread.
         self._init_state("links", size)
         self.binary = BROKER
         self.flags = {"default-partitions": 1, "group-initial-rebalance-delay-ms": 0}
         self.grpc, self.kafka, self.http, self.etcd, self.redis = (self._free_ports(size) for _ in range(5))
+
+    def with_flags(self, flags: dict[str, object]) -> Self:
+        self.flags |= flags
+        return self
+
+    def with_acls(self) -> Self:
+        """Makes a single broker enforce ACLs, but allow everything that has none."""
+        self.switches = ("--allow-everyone-if-no-acl-found",)
+        return self.with_flags({"acls": "enforce"})
 
     def __enter__(self) -> Self:
         try:
@@ -80,7 +94,7 @@ class Site(Cluster):
 
     def listeners(self, broker: int) -> list[str]:
         tables = [f"--etcd=127.0.0.1:{self.etcd[broker - 1]}", f"--redis=127.0.0.1:{self.redis[broker - 1]}"]
-        return super().listeners(broker) + (tables if self.binary == BROKER else [])
+        return super().listeners(broker) + (tables if self.binary == BROKER else []) + list(self.switches)
 
     @property
     def address(self) -> str:
@@ -99,6 +113,22 @@ class Site(Cluster):
     def records(self, topic: str, partition: int = 0) -> list[str]:
         """Returns each committed record as `OFFSET:VALUE`."""
         return self.ok(rf"consume {topic} --partition {partition} --until-end --isolation read-committed -f '%o:%s\n'").split()
+
+    def put(self, topic: str, values: dict[str, str | None]) -> None:
+        """Writes keys to partition 0. `None` deletes a key."""
+        self.ok(f"produce {topic} -p 0 -K : --tombstone", "".join(f"{key}:{value or ''}\n" for key, value in values.items()))
+
+    def keyed_records(self, topic: str) -> list[tuple[str, str | None]]:
+        """Returns each record's key and value, which is `None` for a tombstone."""
+        rows = map(str.split, self.ok(rf"consume {topic} --until-end -f '%k %S %s\n'").splitlines())
+        return [(key, None if size == "-1" else value[0]) for key, size, *value in rows]
+
+    def live_keys(self, topic: str) -> dict[str, str]:
+        return {key: value for key, value in dict(self.keyed_records(topic)).items() if value is not None}
+
+    def wait_until_purged(self, topic: str) -> None:
+        """Waits until compaction has removed every tombstone, which needs a later record."""
+        eventually(lambda: all(value is not None for _, value in self.keyed_records(topic)))
 
     def commit(self, group: str, topic: str, offset: int) -> None:
         self.ok(f"group reset {group} --topic {topic} -p 0 --to-offset {offset} --new")
@@ -156,12 +186,19 @@ class Site(Cluster):
 
 
 class Link:
-    """Creates the link `dr` on the target."""
+    """Creates the link `dr` on the target, unless `options` is `None`."""
 
-    def __init__(self, source: Site, target: Site, options: str = "") -> None:
+    def __init__(self, source: Site, target: Site, options: str | None = "") -> None:
         self.source = source
         self.target = target
-        target.ok(f"link create dr --source {source.bootstrap} {options}")
+        if options is not None:
+            target.ok(f"link create dr --source {source.bootstrap} {options}")
+
+    def reverse(self) -> "Link":
+        """Turns the link around after its cutover, and returns the new one."""
+        self.target.ok(f"link reverse dr --to {self.source.address}")
+        self.target.ok("link delete dr")
+        return Link(self.target, self.source, None)
 
     def describe(self) -> Any:
         return self.target.json("link describe dr")
@@ -187,6 +224,14 @@ class Link:
         """Waits until the link has finished another copy of the topics."""
         now_ms = time.time() * 1000
         eventually(lambda: (self.describe()["metadata_copied_at_ms"] or 0) > now_ms)
+
+    def wait_for_offsets(self) -> None:
+        """Waits until the link has finished another copy of the group offsets."""
+        now_ms = time.time() * 1000
+        eventually(lambda: (self.describe()["offsets_copied_at_ms"] or 0) > now_ms)
+
+    def blockers(self) -> set[tuple[str, str]]:
+        return codes(self.target.json("link promote dr --dry-run", FOUND_ERROR)["blockers"])
 
     def pause(self) -> None:
         self.target.ok("link pause dr")

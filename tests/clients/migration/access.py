@@ -125,6 +125,35 @@ def findings(source: SecuredSource, target: Target) -> None:
     assert "survey" not in target.metadata()[1]
 
 
+def few_permissions(source: SecuredSource, target: Target) -> None:
+    for topic in ("veiled", "veiled-payments"):
+        source.create(topic)
+        write(source, topic, 10)
+    commit(source, "veiled-billing", "veiled", [5])
+
+    options = f"{credentials(source, target)} --topics veiled-payments --groups veiled-billing"
+    resources = [("broker", "kafka-cluster"), ("topic", "veiled-payments"), ("group", "veiled-billing")]
+    denials = [AclBinding(kind, name, "literal", "User:link", "*", "all", "deny") for kind, name in resources]
+    results(source.admin.create_acls(denials))
+    wait_for("the denials", lambda: acls(source.admin) >= set(denials))
+
+    try:
+        missing = {("named_topic_missing", "veiled-payments"), ("named_group_missing", "veiled-billing")}
+        problems = target.json(f"link check --source {source.sasl_address} --topics veiled {options}")["problems"]
+        assert codes([problem for problem in problems if "may not describe" in problem["message"]]) == missing, problems
+        assert any("users" in problem["message"] and "CLUSTER_AUTHORIZATION_FAILED" in problem["message"] for problem in problems), problems
+
+        link = Link.create(source, target, "veiled", options, source.sasl_address)
+        link.catch_up("veiled")
+        assert codes(link.run("promote --dry-run", NOT_HEALTHY)["blockers"]) == missing
+    finally:
+        results(source.admin.delete_acls([AclBindingFilter(kind, name, "literal", "User:link", "*", "all", "deny") for kind, name in resources]))
+
+    link.promote()
+    assert committed(target, "veiled-billing", "veiled")[0].offset == 5
+    assert target.end("veiled-payments") == 10
+
+
 def credentials(source: SecuredSource, target: Target, mechanism: str | None = "SCRAM-SHA-512", password: str = "") -> str:
     """Writes a client.properties file, and returns the option that names it. Without a mechanism, it uses mutual TLS."""
     create_user(source)

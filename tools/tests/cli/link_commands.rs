@@ -103,3 +103,95 @@ fn a_stopped_link_is_a_warning_and_fails_over_only_with_confirmation() {
     run(&target, "link delete old");
     assert_eq!(run(&target, "link list"), json!([]));
 }
+
+/// Returns the code and the resource of each finding.
+fn findings(problems: &Value) -> Vec<String> {
+    let text = |value: &Value| value.as_str().unwrap().to_owned();
+    let problems = problems.as_array().unwrap();
+
+    problems
+        .iter()
+        .map(|problem| format!("{} {}", text(&problem["code"]), text(&problem["resource"])))
+        .collect()
+}
+
+/// Returns the report of a command that exits with 10.
+fn found_error(broker: &Broker, line: &str) -> Value {
+    let output = broker.run(&words(&format!("{line} -o json")), b"");
+    assert_eq!(output.status.code(), Some(10), "{output:?}");
+
+    serde_json::from_slice(&output.stdout).unwrap()
+}
+
+fn until_blocked_by(broker: &Broker, expected: &[&str]) {
+    eventually("the blockers", || {
+        let report = found_error(broker, "link promote old --dry-run");
+        let blockers = findings(&report["blockers"]);
+        (blockers == expected).then_some(()).ok_or(blockers)
+    });
+}
+
+#[test]
+fn missing_names_block_a_promotion_until_they_are_accepted() {
+    let (source, target) = linked_pair();
+    let patterns = "--topics orders|payments|skipped --exclude-topics skipped --groups billing --groups audit.*";
+    let expected = [
+        "named_group_missing billing",
+        "named_topic_missing payments",
+        "pattern_unmatched audit.*",
+    ];
+    run(&target, &format!("link update old {patterns}"));
+
+    until_blocked_by(&target, &expected[..2]);
+    let report = found_error(&target, "link verify old");
+    assert_eq!(findings(&report["problems"]), expected);
+
+    eventually("the warnings of a failover", || {
+        let report = run(&target, "link failover old --dry-run");
+        let warnings = findings(&report["warnings"]);
+        (warnings == expected[..2]).then_some(()).ok_or(warnings)
+    });
+
+    let report = run(&target, "link promote old --accept-missing");
+    assert_eq!(report["state"], "done");
+    assert_eq!(findings(&report["warnings"]), expected);
+
+    // A new link of the same name does not take the promoted topic for its copy.
+    run(&target, "link delete old");
+    let creation = format!("link create old --source {}", source.kafka());
+    let text = target.text(&words(&creation), b"");
+    assert!(
+        text.contains("warning: orders") && !text.contains("error:"),
+        "{text}"
+    );
+    until_blocked_by(&target, &["topic_exists orders"]);
+}
+
+#[test]
+fn records_below_the_start_of_a_copy_are_missing_unless_its_retention_deletes_them() {
+    let (source, target) = linked_pair();
+    run(&source, "topic delete-records orders --before 2 --yes");
+    run(&target, "link promote old");
+    run(
+        &target,
+        &format!("link reverse old --to {}", source.address),
+    );
+
+    until_blocked_by(&source, &["records_missing orders/0"]);
+    let report = found_error(&source, "link verify old");
+    let difference = &report["partitions"][0]["differences"][0];
+    assert_eq!(difference["code"], "records_missing");
+    assert_eq!(difference["offset"], 0);
+
+    eventually("the warning of a failover", || {
+        let report = run(&source, "link failover old --dry-run");
+        findings(&report["warnings"]) == ["records_missing orders/0"]
+    });
+
+    run(
+        &source,
+        "topic alter orders -c raftline.link.overrides=retention.ms -c retention.ms=1",
+    );
+    assert_eq!(run(&source, "link verify old")["equal"], true);
+    assert_eq!(run(&source, "link promote old")["state"], "done");
+}

@@ -6,7 +6,7 @@ use crate::pattern::Pattern;
 use crate::problems::{Problem, Problems, Severity, problem, unreachable_source, warning};
 use crate::settings::{Job, Selection, is_reserved};
 use crate::{groups, topics};
-use raftline_kafka_client::{ClientError, ErrorCode, Stability};
+use raftline_kafka_client::{ErrorCode, Stability};
 use std::collections::BTreeSet;
 
 /// Reports with `severity` the named topics that the source does not show. Warns of patterns that match nothing.
@@ -95,16 +95,18 @@ pub(crate) async fn check_groups(
         .unwrap_or_default();
 
     for name in &absent {
-        let refusal = answers.get(name).and_then(|answer| answer.as_ref().err());
-        let is_denied =
-            refusal.and_then(ClientError::code) == Some(ErrorCode::GroupAuthorizationFailed);
+        let answer = answers.get(name);
+        let code = answer.and_then(|answer| answer.as_ref().err()?.code());
+        let is_denied = code == Some(ErrorCode::GroupAuthorizationFailed);
+        let is_visible =
+            answer.is_some_and(Result::is_ok) || code == Some(ErrorCode::GroupIdNotFound);
 
         let (message, next_step) = if is_denied {
             (
                 "the link names this group, but its user may not describe it",
                 "Grant `describe` on the source, or promote without it with --accept-missing",
             )
-        } else if Box::pin(groups::has_local_offsets(job, name)).await {
+        } else if is_visible && Box::pin(groups::has_local_offsets(job, name)).await {
             // The group has moved to this cluster, or has expired on the source since it was copied.
             continue;
         } else {
