@@ -99,7 +99,7 @@ pub struct CreateLinkResponse {
     /// The selected topics, without sizes.
     #[prost(message, repeated, tag = "2")]
     pub topics: ::prost::alloc::vec::Vec<SourceTopic>,
-    /// The topics and configs that will not be copied.
+    /// The topics, groups and configs that will not be copied.
     #[prost(message, repeated, tag = "3")]
     pub problems: ::prost::alloc::vec::Vec<Problem>,
 }
@@ -201,6 +201,24 @@ pub struct LinkedTopic {
     /// The topic's id on the source. Empty if the source has no topic ids.
     #[prost(bytes = "bytes", tag = "8")]
     pub source_id: ::prost::bytes::Bytes,
+    /// The ends of the copies as their leaders report them, once the topic is writable. ReverseLink needs them.
+    #[prost(message, repeated, tag = "9")]
+    pub copy_ends: ::prost::alloc::vec::Vec<CopyEnd>,
+}
+/// The end of one partition's copy.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CopyEnd {
+    #[prost(uint32, tag = "1")]
+    pub partition: u32,
+    /// The offset after the last copied record. It differs from `end_offsets` if a recovery has lost copied records.
+    #[prost(uint64, tag = "2")]
+    pub offset: u64,
+    /// The source's leader epoch in the last copied batch.
+    #[prost(uint32, optional, tag = "3")]
+    pub source_epoch: ::core::option::Option<u32>,
+    /// A time before which the partition got no record of this cluster, in milliseconds since 1970.
+    #[prost(int64, optional, tag = "4")]
+    pub synced_at_ms: ::core::option::Option<i64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LinkedPartition {
@@ -272,6 +290,10 @@ pub struct VerifyLinkRequest {
     /// Empty at first, and then the cursor of the previous response.
     #[prost(bytes = "bytes", tag = "4")]
     pub cursor: ::prost::bytes::Bytes,
+    /// Whether the first response also reports the topics and groups that the link selects, but lacks. One partition's
+    /// request is enough.
+    #[prost(bool, tag = "5")]
+    pub check_selection: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct VerifyLinkResponse {
@@ -294,6 +316,9 @@ pub struct VerifyLinkResponse {
     /// The first of those differences.
     #[prost(message, repeated, tag = "8")]
     pub differences: ::prost::alloc::vec::Vec<Difference>,
+    /// The findings of `check_selection`. An error means that the copy is incomplete.
+    #[prost(message, repeated, tag = "9")]
+    pub problems: ::prost::alloc::vec::Vec<Problem>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Difference {
@@ -314,6 +339,10 @@ pub struct CutoverRequest {
     pub topics: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(bool, tag = "3")]
     pub dry_run: bool,
+    /// Lets PromoteLink continue although a named topic or group is missing, or a copy lacks the source's first records.
+    /// Those findings are then warnings, as they always are in FailoverLink.
+    #[prost(bool, tag = "4")]
+    pub accept_missing: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CutoverResponse {
@@ -891,9 +920,9 @@ pub mod links_client {
         /// 1. Call DescribeLink on the promoted cluster, and select topics whose phase is PROMOTED or FAILED_OVER.
         /// 2. Call ReverseLink on the OLD SOURCE with those topics. Repeat the call until the state is DONE.
         ///
-        /// The old source sets `raftline.read.only` on the topics, and compares their end offsets with the recorded ones. If
-        /// they are equal, it creates the new link and adopts the topics. Otherwise the state is BLOCKED, and the topics stay
-        /// read-only.
+        /// The old source sets `raftline.read.only` on the topics, and compares the ends of their logs with the recorded ones.
+        /// If they are equal, it creates the new link and adopts the topics. Otherwise the state is BLOCKED, and the topics
+        /// stay read-only.
         pub async fn reverse_link(
             &mut self,
             request: impl tonic::IntoRequest<super::ReverseLinkRequest>,
@@ -1035,9 +1064,9 @@ pub mod links_server {
         /// 1. Call DescribeLink on the promoted cluster, and select topics whose phase is PROMOTED or FAILED_OVER.
         /// 2. Call ReverseLink on the OLD SOURCE with those topics. Repeat the call until the state is DONE.
         ///
-        /// The old source sets `raftline.read.only` on the topics, and compares their end offsets with the recorded ones. If
-        /// they are equal, it creates the new link and adopts the topics. Otherwise the state is BLOCKED, and the topics stay
-        /// read-only.
+        /// The old source sets `raftline.read.only` on the topics, and compares the ends of their logs with the recorded ones.
+        /// If they are equal, it creates the new link and adopts the topics. Otherwise the state is BLOCKED, and the topics
+        /// stay read-only.
         fn reverse_link(
             &self,
             request: tonic::Request<super::ReverseLinkRequest>,

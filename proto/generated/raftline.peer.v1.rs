@@ -373,6 +373,9 @@ pub struct LinkedTopic {
     /// For `finish_cutover`.
     #[prost(uint64, repeated, tag = "6")]
     pub end_offsets: ::prost::alloc::vec::Vec<u64>,
+    /// For `create`: a time before which the source wrote no record of its own.
+    #[prost(int64, optional, tag = "7")]
+    pub synced_at_ms: ::core::option::Option<i64>,
 }
 /// Replaces a link's record, if it still equals `previous`.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

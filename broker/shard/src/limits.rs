@@ -164,6 +164,9 @@ pub const BACKUP_STATE_LEVEL: u32 = 17;
 /// The feature level from which a manifest's rows say from when their records age.
 pub const ROW_TIMES_LEVEL: u32 = 17;
 
+/// The feature level from which a topic that `link reverse` adopts stores the time of its last sync.
+pub const ADOPTION_TIMES_LEVEL: u32 = 17;
+
 /// The feature level from which the metadata holds the balancer's state and marks its moves.
 pub const BALANCER_LEVEL: u32 = 16;
 

@@ -10,6 +10,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use raftline_executor::restore::Cut;
 use raftline_proto::ids::{GroupId, Offset, PartitionIndex, Term};
 use raftline_proto::limits::MANIFEST_ROWS_MAX;
+use raftline_proto::links::CopyPhase;
 use raftline_proto::manifest::Manifest;
 use raftline_shard::controller::internal_topics::{GROUPS, SHARES, TRANSACTIONS};
 use raftline_shard::image::TopicImage;
@@ -159,9 +160,9 @@ async fn read(
         ..Cut::default()
     };
 
-    // A state machine starts afresh only in a log that starts at offset 0.
-    let starts_afresh =
-        topic.name == TRANSACTIONS.name || part.cut.is_empty() && holds_state(topic);
+    // A state machine starts afresh, and a link copies its source again, only in a log that starts at offset 0.
+    let starts_afresh = topic.name == TRANSACTIONS.name
+        || part.cut.is_empty() && (holds_state(topic) || is_copied(topic));
     if !starts_afresh {
         cut.offsets = part.cut.clone();
         cut.link = part.link;
@@ -237,6 +238,11 @@ fn recovery_term(choice: &Choice, folder: Folder) -> Term {
     partition
         .and_then(|partition| partition.recovery())
         .map_or(Term::ZERO, |recovery| recovery.term)
+}
+
+fn is_copied(topic: &TopicImage) -> bool {
+    let phase = topic.link.as_ref().map(|link| link.phase);
+    topic.linked_by().is_some() && phase == Some(CopyPhase::Copying)
 }
 
 fn holds_state(topic: &TopicImage) -> bool {
