@@ -3,6 +3,7 @@
 import contextlib
 import datetime
 import json
+import secrets
 import shutil
 import signal
 import subprocess
@@ -11,7 +12,7 @@ from directory_bucket import DirectoryBucket
 from harness import plain_environment, wait_for
 from library_cluster import EXAMPLES, Nodes
 from link_cases.sites import FOUND_ERROR, TIMEOUT, Link, Site, eventually, same
-from object_stores import MinIO
+from object_stores import MinIO, Proxy
 
 from .sites import (
     BACKED_UP,
@@ -203,17 +204,16 @@ def inconsistent_backup() -> None:
 
 
 def interrupted_download() -> None:
-    with BucketSite() as site:
+    with MinIO() as store, Proxy(store) as proxy, BucketSite().with_flags(proxy.flags()) as site:
         site.ok(f"topic create orders {BACKED_UP}")
-        site.produce("orders", "a")
+        site.produce("orders", *(secrets.token_hex(250_000) for _ in range(8)))
+        site.back_up()
 
-        # Reading a link to itself fails with an error that the download retries.
-        (batches,) = site.folder(site.back_up(), "orders").rglob("*.batches")
-        batches.unlink()
-        batches.symlink_to(batches)
-
+        # The download needs a minute at this rate.
+        proxy.rate = 32 << 10
         target = site.directory / "restored"
-        command = restore_command(site.bucket.path, f"--nodes 1 --to {target}")
+        options = " ".join(f"--{name}={value}" for name, value in proxy.flags().items() if name != "bucket")
+        command = restore_command(store.url, f"{options} --nodes 1 --to {target}")
         with subprocess.Popen(command, env=plain_environment(), stderr=subprocess.PIPE, text=True) as process:
             wait_for("the download", lambda: any(target.glob("download-*")))
             process.send_signal(signal.SIGINT)

@@ -71,8 +71,11 @@ def undone_deletion() -> None:
         earlier = set(folder.rglob("*.batches"))
         site.ok("topic delete orders --yes")
 
-        # Without the objects of the deletion's own backup, the restore stalls halfway.
+        # A link to itself cannot be read, so the restore stalls halfway, at the objects of the deletion's own backup.
         hidden = {path: path.rename(path.with_suffix(".hidden")) for path in set(folder.rglob("*.batches")) - earlier}
+        for path in hidden:
+            path.symlink_to(path)
+
         restoring = pool.submit(site.ok, "topic restore orders --with-groups")
         eventually(lambda: "the restore of orders is stalled" in site.health())
         assert site.end("orders") > 0
