@@ -169,7 +169,16 @@ impl Region {
             .dispatch(request, step, waiter, out)
             .and_then(|queues| self.check_size(bytes_before, out).map(|()| queues));
         let published = mem::take(&mut self.step_publications);
-        usage.has_costly_step |= self.work() - work_before > CHEAP_STEP_WORK;
+        let is_costly = self.work() - work_before > CHEAP_STEP_WORK;
+        usage.has_costly_step |= is_costly;
+
+        // Commands such as `LPOS` count their work without checking the limit, so a costly step may have succeeded.
+        if usage.is_over_share && (is_costly || self.db.work.is_exceeded()) {
+            self.db.undo(savepoint);
+            out.truncate(start);
+            usage.is_delayed = true;
+            return Ok(());
+        }
 
         let queues = match done {
             Ok(_) if out.position() > reserved_bytes(request) => {
@@ -183,12 +192,6 @@ impl Region {
                     self.publications.append(published);
                 }
                 queues
-            }
-            Err(_) if usage.is_over_share && self.db.work.is_exceeded() => {
-                self.db.undo(savepoint);
-                out.truncate(start);
-                usage.is_delayed = true;
-                return Ok(());
             }
             Err(failure) => {
                 self.db.undo(savepoint);

@@ -70,3 +70,19 @@ fn only_the_costly_steps_of_a_user_over_its_share_wait_and_they_have_no_effect()
     assert_eq!(ask_as(leader, 1, retry).ends.len(), 1);
     assert_eq!(leader.run("GET n"), "4");
 }
+
+#[test]
+fn a_costly_command_waits_even_if_it_never_checks_the_limit_of_work() {
+    let leader = &mut Leader::new(0, "0");
+    leader.region =
+        empty_region(leader.partition).with_time_shares(Arc::new(OneCostlyRequest::default()));
+    leader.region.configure(&leader.configs);
+    leader.lead();
+    leader.run("SETRANGE large 7000000 x");
+
+    let costly = request(encoded("GET large"));
+    assert_eq!(ask_as(leader, 1, costly.clone()).ends.len(), 1);
+
+    let delayed = ask_as(leader, 1, costly);
+    assert_eq!((delayed.ends.len(), delayed.delay_millis), (0, 3000));
+}
