@@ -25,6 +25,16 @@ pub(crate) struct Scope<'a> {
     pub(crate) accepts_missing: bool,
 }
 
+impl Scope<'_> {
+    const fn missing_severity(&self) -> Severity {
+        if self.accepts_missing {
+            Severity::Warning
+        } else {
+            Severity::Error
+        }
+    }
+}
+
 /// Prepares a promotion. Each error, whether returned or added to `problems`, blocks it.
 pub(crate) async fn prepare(
     job: Job<'_>,
@@ -88,13 +98,23 @@ async fn copy_topics(
     mode: Mode,
     problems: &mut Problems,
 ) -> Result<(), Problem> {
+    // Both checks use one listing. With two, a named topic could pass both without a copy:
+    // 1. The first listing hides it, so it is not reported as uncopied.
+    // 2. The operator grants the permission while `link promote` waits.
+    // 3. The second listing shows it, so it is not reported as missing.
+    let listed = topics::list(job).await?;
+    if scope.ends_link {
+        let severity = scope.missing_severity();
+        Box::pin(names::check_listed_topics(job, &listed, severity, problems)).await;
+    }
+
     let mut unrelated = Problems::default();
     let conflicts = if scope.ends_link {
         &mut *problems
     } else {
         &mut unrelated
     };
-    let mut found = topics::discover(job, conflicts).await?;
+    let mut found = topics::select(job, listed, conflicts);
 
     found.retain(|topic| {
         scope.ends_link
@@ -132,21 +152,14 @@ async fn copy_topics(
     topics::copy(job, &found, mode, problems).await
 }
 
-/// Looks for the topics, groups and records that the link has never copied.
+/// Looks for the groups and records that the link has never copied.
 async fn check_missing(
     job: Job<'_>,
     scope: &Scope<'_>,
     problems: &mut Problems,
 ) -> Result<(), Problem> {
-    let severity = if scope.accepts_missing {
-        Severity::Warning
-    } else {
-        Severity::Error
-    };
+    let severity = scope.missing_severity();
 
-    if scope.ends_link {
-        names::check_topics(job, severity, problems).await?;
-    }
     // A hidden group may have offsets in any topic.
     names::check_groups(job, severity, problems).await?;
     log_starts::check(job, &scope.topics, severity, problems).await

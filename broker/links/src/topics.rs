@@ -22,17 +22,33 @@ pub(crate) async fn discover(
     job: Job<'_>,
     problems: &mut Problems,
 ) -> Result<Vec<TopicMetadata>, Problem> {
+    let listed = list(job).await?;
+    Ok(select(job, listed, problems))
+}
+
+/// Returns all topics that the source shows to the link's user.
+pub(crate) async fn list(job: Job<'_>) -> Result<Vec<TopicMetadata>, Problem> {
     let metadata = job
         .source
         .metadata(None)
         .await
         .map_err(unreachable_source)?;
+
+    Ok(metadata.topics)
+}
+
+/// Keeps the listed topics that the link copies or should copy, and reports conflicts.
+pub(crate) fn select(
+    job: Job<'_>,
+    listed: Vec<TopicMetadata>,
+    problems: &mut Problems,
+) -> Vec<TopicMetadata> {
     let image = job.context.broker.view.image();
     // Settings that are not stored yet have no topics, although a deleted link may have left some under their name.
     let is_stored = image.links.get(&job.link.name).is_some();
 
     let mut topics = Vec::new();
-    for topic in metadata.topics {
+    for topic in listed {
         let local = image.topics.named(&topic.name);
         let state = local
             .and_then(|local| local.link.as_deref())
@@ -70,7 +86,7 @@ pub(crate) async fn discover(
         }
     }
 
-    Ok(topics)
+    topics
 }
 
 /// Creates or updates the copies of discovered topics. A lasting obstacle becomes a problem of its topic.

@@ -3,10 +3,10 @@
 use super::{GROUP_MISSING, TOPIC_MISSING};
 use crate::limits::NAMES_AT_ONCE;
 use crate::pattern::Pattern;
-use crate::problems::{Problem, Problems, Severity, problem, unreachable_source, warning};
+use crate::problems::{Problem, Problems, Severity, problem, warning};
 use crate::settings::{Job, Selection, is_reserved};
 use crate::{groups, topics};
-use raftline_kafka_client::{ErrorCode, Stability};
+use raftline_kafka_client::{ErrorCode, Stability, TopicMetadata};
 use std::collections::BTreeSet;
 
 /// Reports with `severity` the named topics that the source does not show. Warns of patterns that match nothing.
@@ -19,13 +19,20 @@ pub(crate) async fn check_topics(
         return Ok(());
     }
 
-    let listed = job
-        .source
-        .metadata(None)
-        .await
-        .map_err(unreachable_source)?;
+    let listed = topics::list(job).await?;
+    check_listed_topics(job, &listed, severity, problems).await;
+    Ok(())
+}
+
+/// Does the same as [`check_topics`], with the result of an earlier [`topics::list`].
+pub(crate) async fn check_listed_topics(
+    job: Job<'_>,
+    listed: &[TopicMetadata],
+    severity: Severity,
+    problems: &mut Problems,
+) {
     let mut existing = BTreeSet::new();
-    for topic in &listed.topics {
+    for topic in listed {
         if !is_reserved(topic) {
             existing.insert(topic.name.as_str());
         }
@@ -41,7 +48,7 @@ pub(crate) async fn check_topics(
     warn_of_unmatched(&job.selection.topics, &existing, "topic", problems);
     let absent = absent_topics(job.selection, &existing);
     if absent.is_empty() {
-        return Ok(());
+        return;
     }
 
     // A listing omits the topics that the user may not describe. Only a request by name is refused.
@@ -67,8 +74,6 @@ pub(crate) async fn check_topics(
         };
         problems.add(problem(severity, TOPIC_MISSING, name, message, next_step));
     }
-
-    Ok(())
 }
 
 /// Reports with `severity` the named groups that the source does not show. Warns of patterns that match nothing.
@@ -123,14 +128,10 @@ pub(crate) async fn check_groups(
 
 /// Warns of the source's topics and partitions that the link selects, but lacks. A named topic is an error.
 pub(crate) async fn check_copies(job: Job<'_>, problems: &mut Problems) -> Result<(), Problem> {
-    let listed = job
-        .source
-        .metadata(None)
-        .await
-        .map_err(unreachable_source)?;
+    let listed = topics::list(job).await?;
     let image = job.context.broker.view.image();
 
-    for topic in &listed.topics {
+    for topic in &listed {
         let is_copied = image.topics.named(&topic.name).is_some_and(|local| {
             topics::belongs(local, job.link) && local.partitions.len() >= topic.partitions.len()
         });
