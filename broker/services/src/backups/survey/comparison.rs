@@ -16,7 +16,7 @@ pub(super) struct Answers {
     pub voters: usize,
 }
 
-/// The brokers that have answered, by their use of the bucket. Those whose bucket is unavailable are in no set.
+/// The brokers that have answered, by their use of the bucket.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Comparison {
     /// The largest set of brokers that see each other's probes.
@@ -26,6 +26,8 @@ pub(super) struct Comparison {
     /// The brokers whose bucket lacks the marker, or rejects them.
     pub foreign: BTreeSet<NodeId>,
     pub without_bucket: BTreeSet<NodeId>,
+    /// The brokers whose bucket is unavailable, or has not responded yet.
+    unknown: BTreeSet<NodeId>,
     /// Whether `sharing` has most of the brokers that may be writing to a bucket.
     pub has_majority: bool,
     /// Whether it has all of them, including those that are down.
@@ -117,7 +119,9 @@ impl Answers {
                 Some(SearchOutcome::Misconfigured(_)) => {
                     comparison.foreign.insert(*node);
                 }
-                Some(SearchOutcome::Unavailable(_)) | None => {}
+                Some(SearchOutcome::Unavailable(_)) | None => {
+                    comparison.unknown.insert(*node);
+                }
             }
         }
 
@@ -168,13 +172,13 @@ impl Comparison {
         }
 
         let unable = self.foreign.union(&self.without_bucket);
-        if self.sharing.is_empty() {
-            // No other broker could do better.
+        if !self.sharing.is_empty() {
+            excluded.extend(unable);
+        } else if self.unknown.is_empty() {
+            // No other broker could do better. During an outage, the others will once it ends.
             for node in unable {
                 excluded.remove(node);
             }
-        } else {
-            excluded.extend(unable);
         }
     }
 }
@@ -259,6 +263,22 @@ pub(super) mod tests {
         let (comparison, excluded) = compare(&[Some(&[1]), Some(&[2])], None);
         assert!(!comparison.has_majority);
         assert_eq!(excluded, [0; 0]);
+    }
+
+    #[test]
+    fn a_broker_without_a_bucket_stays_excluded_during_an_outage() {
+        let mut answers = answers(&[Some(&[1]), None]);
+        let first = answers.reports.values_mut().next().unwrap();
+        first.bucket.as_mut().unwrap().outcome = Some(SearchOutcome::Unavailable(String::new()));
+
+        let comparison = answers.compare(&Search {
+            marker: Some(MARKER),
+            ..Search::default()
+        });
+        let mut excluded = BTreeSet::from([NodeId(2)]);
+        comparison.update_exclusions(&mut excluded);
+
+        assert_eq!(excluded, BTreeSet::from([NodeId(2)]));
     }
 
     #[test]
