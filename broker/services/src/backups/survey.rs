@@ -54,6 +54,8 @@ struct Memory {
     undecided_since: Option<Monotonic>,
     /// The reason why the bucket was not adopted, and the time of the next attempt.
     refusal: Option<(String, Monotonic)>,
+    /// Whether the last attempt at a first adoption found uploads, and no reason to refuse.
+    has_intact_uploads: bool,
 }
 
 /// The outcome of one round of answers.
@@ -103,6 +105,7 @@ impl Host<'_> {
         };
         memory.search_again(self.now().monotonic);
         memory.refusal = None;
+        memory.has_intact_uploads = false;
 
         match Box::pin(self.survey(&mut memory)).await {
             Verdict::Unused | Verdict::Agreed => Agreement::Reached,
@@ -373,6 +376,7 @@ impl Memory {
             searched_at: now,
             undecided_since: None,
             refusal: None,
+            has_intact_uploads: false,
         }
     }
 

@@ -65,6 +65,15 @@ impl Host<'_> {
                 return Ok(Verdict::Refused(cause.clone()));
             }
 
+            // A broker may stay down for days, and each survey would list the objects of all partitions again.
+            if memory.has_intact_uploads
+                && comparison.apart.is_empty()
+                && let Some(cause) = self.reason_to_wait(comparison)
+            {
+                return Ok(Verdict::Undecided(cause));
+            }
+
+            memory.has_intact_uploads = false;
             let holdings = self.holdings().await?;
             if let Some(cause) = refusal(&holdings, answers, comparison) {
                 memory.refusal = Some((
@@ -73,14 +82,13 @@ impl Host<'_> {
                 ));
                 return Ok(Verdict::Refused(cause));
             }
+
+            memory.has_intact_uploads = holdings.has_uploads;
             if let Some(partition) = holdings.unknown {
-                return Ok(Verdict::Undecided(format!(
-                    "{partition} has no leader, so its objects cannot be checked"
-                )));
+                return Ok(Verdict::Undecided(leaderless_cause(&partition)));
             }
             if holdings.has_uploads && !comparison.is_unanimous {
-                let cause = "not all brokers have confirmed the bucket yet. Start those that are down, or remove them";
-                return Ok(Verdict::Undecided(cause.to_owned()));
+                return Ok(Verdict::Undecided(UNCONFIRMED_CAUSE.to_owned()));
             }
         }
 
@@ -140,6 +148,17 @@ impl Host<'_> {
             losses: holdings.losses,
             ..<_>::default()
         })
+    }
+
+    /// Returns the reason why a cluster with uploads cannot adopt its first bucket yet, without any request.
+    fn reason_to_wait(&self, comparison: &Comparison) -> Option<String> {
+        let image = self.service.view.image();
+        let mut groups = self.service.uploaded_partitions(&image).into_values();
+        if let Some(group) = groups.find(|group| !self.has_leader(*group)) {
+            return Some(leaderless_cause(&self.service.view.name_of(group)));
+        }
+
+        (!comparison.is_unanimous).then(|| UNCONFIRMED_CAUSE.to_owned())
     }
 
     /// Writes a marker unless there is one, and then makes its id the cluster's.
@@ -236,11 +255,12 @@ impl Holdings {
             return Some(cause.to_owned());
         }
 
-        let partition = self.unknown.as_ref()?;
-        Some(format!(
-            "{partition} has no leader, so its objects cannot be checked"
-        ))
+        self.unknown.as_deref().map(leaderless_cause)
     }
+}
+
+fn leaderless_cause(partition: &str) -> String {
+    format!("{partition} has no leader, so its objects cannot be checked")
 }
 
 /// Returns the reason why a first bucket needs an operator.
@@ -279,3 +299,6 @@ fn disagreement(answers: &Answers, comparison: &Comparison) -> Option<String> {
 
     (!comparison.has_majority).then(|| "most brokers are down".to_owned())
 }
+
+const UNCONFIRMED_CAUSE: &str =
+    "not all brokers have confirmed the bucket yet. Start those that are down, or remove them";
