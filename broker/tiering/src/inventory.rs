@@ -24,9 +24,9 @@ pub struct Loss {
 pub enum Lookup {
     /// Lists the partition's folder, which suits many objects.
     Listing,
-    /// Reads each object's footer.
+    /// Reads each object's footer, and stops at the first loss.
     Footers,
-    /// The same, but skips the rows that a manifest of this revision had below this offset.
+    /// Reads all footers, except for the rows that a manifest of this revision had below this offset.
     NewFooters(Revision, Offset),
 }
 
@@ -106,6 +106,10 @@ impl RemoteLog<'_, Arc<dyn Bucket>> {
                     inventory.losses.extend(corrupt);
                 }
                 Err(error) => inventory.losses.push(Loss::of(error, row.index, within)?),
+            }
+
+            if lookup == Lookup::Footers && !inventory.losses.is_empty() {
+                break;
             }
         }
 

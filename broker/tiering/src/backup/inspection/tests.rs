@@ -161,6 +161,22 @@ fn known_corruption_marks_every_backup_that_shares_the_object() {
 }
 
 #[test]
+fn a_lookup_of_footers_stops_at_the_first_loss() {
+    let history = History::of(4);
+    complete(history.bucket.delete(&history.key(1))).unwrap();
+
+    let remote = RemoteLog {
+        source: &history.bucket,
+        folder: FOLDER,
+    };
+    let offsets = Offset(0)..Offset(40);
+    let inventory =
+        complete(remote.inventory(&history.manifest, &offsets, Lookup::Footers, &[])).unwrap();
+
+    assert_eq!((inventory.objects, inventory.losses.len()), (2, 1));
+}
+
+#[test]
 fn a_backup_without_its_metadata_is_damaged() {
     let history = History::of(3);
     let second = history.catalog().backups()[1];
