@@ -10,14 +10,14 @@ mod tests;
 
 pub use partitions::{Floor, LivePartition, unused_objects};
 
-use crate::backup::catalog::{self, Catalog, EntryKind, Roster, parse_hex_id};
+use crate::backup::catalog::{self, Catalog, EntryKind, Roster};
 use crate::backup::cut::Interruption;
 use crate::backup::{Backup, BackupId, ListedBackup};
 use crate::bucket::{Bucket, BucketError};
 use crate::folder::Folder;
 use crate::limits::{CAUSES_MAX, CLEANUPS_AT_ONCE};
 use futures_util::{StreamExt, TryStreamExt, stream};
-use raftline_proto::ids::{GroupId, PartitionIndex, TopicId};
+use raftline_proto::ids::GroupId;
 use raftline_proto::time::Timestamp;
 use raftline_shard::image::MetadataImage;
 use std::collections::{BTreeMap, BTreeSet};
@@ -153,7 +153,7 @@ impl Cleanup {
         self.delete(self.unused_catalog_keys(snapshots)).await?;
         self.state().report.expired_backups = self.expired().len() as u64;
 
-        let folders = self.folders().await?;
+        let folders = Folder::list(&self.bucket, self.catalog.cluster).await?;
         stream::iter(folders)
             .map(|folder| self.clean_partition(host, folder))
             .buffer_unordered(CLEANUPS_AT_ONCE)
@@ -210,31 +210,6 @@ impl Cleanup {
             .map(|id| catalog::snapshot_key(*cluster, id));
 
         entries.chain(snapshots).map(|key| (key, 0)).collect()
-    }
-
-    /// Lists the partitions' folders, including those of deleted topics.
-    async fn folders(&self) -> Result<Vec<Folder>, BucketError> {
-        let root = Folder::topics_key(self.catalog.cluster);
-        let mut folders = Vec::new();
-
-        for name in self.bucket.list(&root).await?.folders {
-            let Some(topic) = parse_hex_id(&name).map(TopicId) else {
-                continue;
-            };
-
-            for child in self.bucket.list(&format!("{root}/{name}")).await?.folders {
-                if let Ok(index) = child.parse::<u32>()
-                    && index.to_string() == child
-                {
-                    folders.push(Folder {
-                        topic,
-                        partition: PartitionIndex(index),
-                    });
-                }
-            }
-        }
-
-        Ok(folders)
     }
 
     /// Deletes objects, given their keys and sizes.

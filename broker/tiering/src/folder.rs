@@ -1,10 +1,12 @@
 //! The keys of a partition's objects, and verified reads of their chunks.
 
+use crate::backup::catalog::parse_hex_id;
 use crate::bucket::{Bucket, BucketError};
 use crate::limits::CHUNK_BYTES_MAX;
 use bytes::Bytes;
 use raftline_proto::ids::{ClusterId, PartitionIndex, Term, TopicId};
 use raftline_proto::manifest::{Chunk, ObjectId, ObjectKind, Revision};
+use std::sync::Arc;
 
 /// The partition to which objects belong. Their keys are `CLUSTER/topics/TOPIC/PARTITION/TERM-NUMBER-NONCE.KIND`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -28,6 +30,37 @@ impl Folder {
     #[must_use]
     pub fn topics_key(cluster: ClusterId) -> String {
         format!("{cluster}/topics")
+    }
+
+    /// Lists a cluster's folders, including those of deleted topics.
+    ///
+    /// # Errors
+    /// Fails if the bucket is unavailable.
+    pub async fn list(
+        bucket: &Arc<dyn Bucket>,
+        cluster: ClusterId,
+    ) -> Result<Vec<Self>, BucketError> {
+        let root = Self::topics_key(cluster);
+        let mut folders = Vec::new();
+
+        for name in bucket.list(&root).await?.folders {
+            let Some(topic) = parse_hex_id(&name).map(TopicId) else {
+                continue;
+            };
+
+            for child in bucket.list(&format!("{root}/{name}")).await?.folders {
+                if let Ok(index) = child.parse::<u32>()
+                    && index.to_string() == child
+                {
+                    folders.push(Self {
+                        topic,
+                        partition: PartitionIndex(index),
+                    });
+                }
+            }
+        }
+
+        Ok(folders)
     }
 
     /// Returns the key of the folder in which a cluster keeps this partition's objects.

@@ -37,8 +37,6 @@ pub struct Inventory {
     pub losses: Vec<Loss>,
     /// The number of objects that were looked up.
     pub objects: u64,
-    /// Whether the folder has uploads that cannot follow from this manifest. Only [`Lookup::Listing`] finds them.
-    pub has_later_uploads: bool,
 }
 
 /// The sizes of one partition's objects, in the folders of the clusters that were listed so far.
@@ -113,9 +111,6 @@ impl RemoteLog<'_, Arc<dyn Bucket>> {
             }
         }
 
-        let next_number = manifest.revision.number.saturating_add(1);
-        let mut listed = sizes.objects.keys();
-        inventory.has_later_uploads = listed.any(|object| object.revision.number > next_number);
         Ok(inventory)
     }
 

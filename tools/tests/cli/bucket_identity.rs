@@ -296,6 +296,33 @@ fn a_copy_of_the_data_directory_leaves_the_originals_bucket_alone() {
 }
 
 #[test]
+fn a_copy_does_not_adopt_a_bucket_with_a_later_topic() {
+    let bucket = Bucket::new();
+    let mut original = Broker::start_with(&bucket.flags());
+    original.line("backup create");
+
+    let mut copy = Broker::unstarted();
+    original.kill();
+    copy_directory(&original.data().join("data"), &copy.data().join("data"));
+
+    original.start_again(&bucket.flags());
+    original.line(&format!("topic create events {TIERED}"));
+    original.append("events", "first");
+    original.until_remote("events", 1);
+
+    let refusal = copy.refuses_to_start();
+    let token = refusal.split("--adopt-copy-token ").nth(1).unwrap()[..8].to_owned();
+    copy.start_again(&[&bucket.flags()[..], &["--adopt-copy-token", &token]].concat());
+    copy.until_warning("bucket_unverified");
+
+    let refusal = copy.refused(&["bucket", "adopt"], b"");
+    assert!(
+        refusal.contains("the original cluster has uploaded"),
+        "{refusal}"
+    );
+}
+
+#[test]
 fn one_moved_broker_of_three_needs_no_adoption() {
     let bucket = Bucket::new();
     let mut cluster = ThreeBrokers::start_all_with(1, &bucket.flags());

@@ -15,7 +15,7 @@ use raftline_tiering::backup::cut::{BackupHost, Interruption};
 use raftline_tiering::backup::inspection::Findings;
 use raftline_tiering::bucket::Bucket;
 use raftline_tiering::cleanup::CleanupHost;
-use raftline_tiering::folder::Folder;
+use raftline_tiering::folder::{Folder, parse_name};
 use raftline_tiering::inventory::{Inventory, Lookup};
 use raftline_tiering::limits::{CAUSES_MAX, INSPECTIONS_AT_ONCE};
 use raftline_tiering::reader::RemoteLog;
@@ -30,8 +30,6 @@ struct Holdings {
     losses: Vec<String>,
     /// A partition whose leader did not answer.
     unknown: Option<String>,
-    /// Whether the bucket has uploads that this cluster's logs do not know.
-    has_later_uploads: bool,
 }
 
 impl Host<'_> {
@@ -120,7 +118,12 @@ impl Host<'_> {
         }
 
         let holdings = self.holdings().await?;
-        if !accept_loss && let Some(cause) = holdings.risk(memory.is_copy) {
+        let mut risk = holdings.risk();
+        if risk.is_none() && memory.is_copy && Box::pin(self.has_unknown_uploads()).await? {
+            risk = Some(UNKNOWN_UPLOADS_CAUSE.to_owned());
+        }
+
+        if !accept_loss && let Some(cause) = risk {
             return Err(refuse(format!(
                 "{cause}. To continue regardless, add --accept-loss"
             )));
@@ -203,7 +206,6 @@ impl Host<'_> {
             };
 
             holdings.has_uploads |= inventory.objects > 0;
-            holdings.has_later_uploads |= inventory.has_later_uploads;
             holdings.missing_objects += inventory.losses.len() as u64;
 
             inventory
@@ -216,6 +218,34 @@ impl Host<'_> {
 
         holdings.losses = lost.describe(|id| Some(image.topics.get(id)?.name.clone()));
         Ok(holdings)
+    }
+
+    /// Returns whether the bucket has objects that this cluster's logs do not account for. Those of a deleted topic
+    /// cannot be told from those of a topic that the original created after the copy.
+    async fn has_unknown_uploads(&self) -> Result<bool, BackupError> {
+        let Destination {
+            bucket, cluster, ..
+        } = self.service.destination()?;
+        let partitions = self.service.uploaded_partitions(&self.service.view.image());
+
+        for folder in Folder::list(&bucket, cluster).await? {
+            let mut known = None;
+            if let Some(group) = partitions.get(&folder)
+                && let Some(live) = Box::pin(self.live_partition(*group)).await
+            {
+                known = Some(live.manifest.revision.number);
+            }
+
+            let objects = bucket.list(&folder.key_in(cluster)).await?.objects;
+            let ids = objects
+                .iter()
+                .filter_map(|object| parse_name(cluster, &object.name));
+            if ids.map(|id| id.revision.number).max() > known {
+                return Ok(true);
+            }
+        }
+
+        Ok(false)
     }
 
     /// Looks up a partition's objects, and also returns its local start offset. Returns `None` if it has no leader.
@@ -243,16 +273,11 @@ impl Host<'_> {
 
 impl Holdings {
     /// Returns the reason why adopting the bucket may lose records.
-    fn risk(&self, is_copy: bool) -> Option<String> {
+    fn risk(&self) -> Option<String> {
         if let Some(loss) = self.losses.first() {
             return Some(format!(
                 "it lacks records that no replica has: {loss}. Copy the old bucket's objects into it"
             ));
-        }
-        if is_copy && self.has_later_uploads {
-            let cause = "the original cluster has uploaded records since this one was copied, and the clean-up would \
-                delete them. Give a test system a bucket of its own";
-            return Some(cause.to_owned());
         }
 
         self.unknown.as_deref().map(leaderless_cause)
@@ -302,3 +327,7 @@ fn disagreement(answers: &Answers, comparison: &Comparison) -> Option<String> {
 
 const UNCONFIRMED_CAUSE: &str =
     "not all brokers have confirmed the bucket yet. Start those that are down, or remove them";
+
+const UNKNOWN_UPLOADS_CAUSE: &str = "the original cluster has uploaded records that this copy does not have, and the \
+    clean-up would delete them. They are newer than the copy, or belong to deleted topics. Give a test system a bucket \
+    of its own";
