@@ -33,6 +33,8 @@ pub(super) struct Comparison {
     /// Whether it has all of them, including those that are down.
     pub is_unanimous: bool,
     has_marker: bool,
+    /// Whether most brokers run with `--bucket none`.
+    is_declined: bool,
 }
 
 impl Answers {
@@ -147,13 +149,20 @@ impl Answers {
         if comparison.has_marker {
             candidates = candidates.saturating_sub(comparison.foreign.len());
         }
-        comparison.has_majority = 2 * comparison.sharing.len() > candidates;
         comparison.is_unanimous = comparison.sharing.len() >= candidates;
 
-        // Brokers may join a development broker without getting its bucket.
         if self.buckets().any(|(_, bucket)| bucket.is_private) {
+            // Brokers may join a development broker without getting its bucket.
             comparison.without_bucket.clear();
+        } else if !comparison.has_marker {
+            // A few brokers must not choose the first bucket, and then take all leaderships.
+            candidates = self.expected;
         }
+        comparison.has_majority = 2 * comparison.sharing.len() > candidates;
+
+        let reports = self.reports.values();
+        let declining = reports.filter(|report| report.declines_bucket && report.bucket.is_none());
+        comparison.is_declined = 2 * declining.count() > self.expected;
 
         comparison
     }
@@ -162,12 +171,17 @@ impl Answers {
 impl Comparison {
     /// Excludes the brokers that cannot use the bucket. A broker whose state is unknown keeps its last one.
     pub fn update_exclusions(&self, excluded: &mut BTreeSet<NodeId>) {
+        if self.is_declined || !(self.has_marker || self.has_majority) {
+            excluded.clear();
+            return;
+        }
+
         excluded.retain(|node| !self.sharing.contains(node));
 
         // While a cluster moves to a copy of its bucket, both sides must keep serving.
         if self.has_marker {
             excluded.retain(|node| !self.apart.contains(node));
-        } else if self.has_majority {
+        } else {
             excluded.extend(&self.apart);
         }
 
@@ -279,6 +293,29 @@ pub(super) mod tests {
         comparison.update_exclusions(&mut excluded);
 
         assert_eq!(excluded, BTreeSet::from([NodeId(2)]));
+    }
+
+    #[test]
+    fn a_rolling_restart_that_adds_or_drops_the_bucket_excludes_no_majority() {
+        let (comparison, excluded) = compare(&[Some(&[1]), None, None], None);
+        assert!(!comparison.has_majority);
+        assert_eq!(excluded, [0; 0]);
+
+        let (comparison, excluded) = compare(&[Some(&[1, 2]), Some(&[1, 2]), None], None);
+        assert!(comparison.has_majority);
+        assert_eq!(excluded, [3]);
+
+        let mut answers = answers(&[Some(&[1]), None, None]);
+        for report in answers.reports.values_mut().skip(1) {
+            report.declines_bucket = true;
+        }
+        let comparison = answers.compare(&Search {
+            marker: Some(MARKER),
+            ..Search::default()
+        });
+        let mut excluded = BTreeSet::from([NodeId(3)]);
+        comparison.update_exclusions(&mut excluded);
+        assert_eq!(excluded, BTreeSet::new());
     }
 
     #[test]
