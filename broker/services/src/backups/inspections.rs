@@ -8,7 +8,7 @@ use raftline_proto::ids::{GroupId, PartitionIndex};
 use raftline_proto::time::Monotonic;
 use raftline_shard::image::MetadataImage;
 use raftline_shard::topic_configs::tiers::{UploadMode, topic_uploads};
-use raftline_tiering::backup::catalog::{Catalog, store_marks};
+use raftline_tiering::backup::catalog::{self, Catalog, store_marks};
 use raftline_tiering::backup::inspection::{CatalogReport, Findings, inspect_all};
 use raftline_tiering::folder::Folder;
 use raftline_tiering::inventory::Loss;
@@ -53,25 +53,32 @@ impl Backups {
         Ok(report)
     }
 
-    /// Marks the last backup with a damaged object. Later backups and inspections then check that object.
+    /// Marks the last backup with a damaged object, if it needs that object. Later backups and inspections then check
+    /// the object. Returns whether the backup was marked.
     pub(super) async fn mark_last_backup(
         &self,
         folder: Folder,
         loss: Loss,
-    ) -> Result<(), BackupError> {
+    ) -> Result<bool, BackupError> {
         let Destination {
             bucket, cluster, ..
         } = self.destination()?;
         let Some(last) = Catalog::read(&bucket, cluster).await?.backups().pop() else {
-            return Ok(());
+            return Ok(false);
         };
+
+        let backup = catalog::load(&bucket, &last).await?;
+        let partition = backup.partition(folder);
+        if partition.is_none_or(|partition| partition.cut.end <= loss.offsets.start) {
+            return Ok(false);
+        }
 
         let mut findings = Findings::default();
         findings.add_losses(folder, vec![loss]);
         store_marks(&bucket, cluster, (last.id, last.time), &findings).await?;
 
         self.announce_marks().await;
-        Ok(())
+        Ok(true)
     }
 
     /// Fails unless this broker's bucket has the cluster's marker now.
