@@ -152,8 +152,12 @@ impl RegistryClient {
         channel.sender.ready().await.map_err(failed)?;
         let mut response = channel.sender.send_request(request).await.map_err(failed)?;
         if is_busy(response.status().as_u16()) {
-            let pause = retry_after(response.headers());
-            self.pacer.refused(pause.unwrap_or_default());
+            let pause = retry_after(response.headers()).unwrap_or_default();
+            if response.status() == StatusCode::TOO_MANY_REQUESTS {
+                self.pacer.refused(pause);
+            } else {
+                self.pacer.pause(pause);
+            }
         }
 
         let budget = Budget::new(REGISTRY_BYTES_MAX);

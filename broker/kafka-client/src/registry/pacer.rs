@@ -34,6 +34,11 @@ impl Pacer {
     pub(super) fn refused(&self, retry_after: Duration) {
         self.0.lock().refused(retry_after, Instant::now());
     }
+
+    /// Pauses all requests while the registry is unavailable.
+    pub(super) fn pause(&self, retry_after: Duration) {
+        self.0.lock().pause(retry_after, Instant::now());
+    }
 }
 
 impl Schedule {
@@ -60,6 +65,10 @@ impl Schedule {
             self.spacing = (self.spacing * 2).clamp(REGISTRY_SPACING_MIN, REGISTRY_SPACING_MAX);
         }
 
+        self.pause(retry_after, now);
+    }
+
+    fn pause(&mut self, retry_after: Duration, now: Instant) {
         let pause = retry_after.clamp(REGISTRY_PAUSE_MIN, THROTTLE_MAX);
         self.paused_until = self.paused_until.max(Some(now + pause));
     }
