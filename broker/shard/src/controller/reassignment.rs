@@ -8,6 +8,7 @@ use super::placement::{check_capacity, check_machine, check_registered, invalid_
 use super::situation::{Plan, Situation, find_topic};
 use crate::image::TopicImage;
 use crate::limits::{MOVES_LEVEL, RECOVERY_LEVEL};
+use crate::topic_configs::check_config_combination;
 use crate::topic_configs::machines::machine_of;
 use crate::types::{ControllerError, ControllerReply};
 use alloc::borrow::ToOwned;
@@ -34,6 +35,11 @@ pub(super) fn place(
 ) -> Plan {
     let topic = find_topic(situation.image, name)?;
     let placed = reassigned(situation, topic, index, wanted, witness)?;
+
+    // One or two replicas allow any `min.insync.replicas`, which a majority of more replicas may not meet.
+    if topic.replication() <= 2 && wanted.len() > 2 {
+        check_config_combination(&topic.configs, wanted.len())?;
+    }
 
     Ok((
         placement_records(topic, index, placed),

@@ -3,13 +3,15 @@
 use crate::conversations::log::Stored;
 use crate::conversations::world::{End, N1, N2, N3, World};
 use raftline_proto::entry::{EntryBody, EntryInfo};
-use raftline_proto::ids::{EntryId, GroupId, Incarnation, NodeId, ProducerId, TopicId};
+use raftline_proto::ids::{
+    EntryId, GroupId, Incarnation, NodeId, PartitionIndex, ProducerId, TopicId,
+};
 use raftline_proto::metadata::{BrokerRecord, MetadataRecord, PartitionRecord};
 use raftline_shard::controller::internal_topics::GROUPS;
 use raftline_shard::limits::PRODUCER_IDS_BLOCK;
 use raftline_shard::types::{
     ConfigFault, ControllerCommand, ControllerError, ControllerReply, Event, FetchError, LogConfig,
-    ProduceError, Reply, ShardAlarm,
+    Pinning, ProduceError, Reply, ShardAlarm,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -577,13 +579,22 @@ fn inconsistent_configs_are_rejected_and_change_nothing() {
     assert_eq!(plain(world.command(command)), Err(wanted("3")));
 
     // As in Kafka, the replication factor caps the value.
-    let mut command = world.topic("lone", Some(1), &[("min.insync.replicas", "2")]);
+    let mut command = world.topic("lone", Some(1), &[("min.insync.replicas", "3")]);
     if let ControllerCommand::CreateTopic { replication, .. } = &mut command {
         *replication = Some(1);
     }
     world
         .command(command)
         .expect("acks=all waits for every replica");
+
+    let growth = ControllerCommand::PlacePartition {
+        name: "lone".to_owned(),
+        index: PartitionIndex(0),
+        replicas: vec![N1, N2, N3],
+        witness: None,
+        pinning: Pinning::Unchanged,
+    };
+    assert_eq!(plain(world.command(growth)), Err(wanted("3")));
 
     let command = world.topic("t", Some(1), &[("min.insync.replicas", "2")]);
     world.command(command).expect("two of three are a majority");
