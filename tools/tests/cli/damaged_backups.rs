@@ -99,7 +99,7 @@ fn missing_objects_are_uploaded_again_or_named() {
 
     let cluster = broker.line("backup describe")["cluster_id"].clone();
     let source = format!("--source-cluster {}", cluster.as_str().unwrap());
-    let (restored, report) = Broker::restored(&bucket, &source, 10);
+    let (restored, report) = Broker::restored(&bucket, &source, 1);
     assert_eq!(lost(&report, "events/0"), [[0, 1]]);
     assert_eq!(restored.values("events"), "events-b");
 
@@ -135,7 +135,7 @@ fn restores_save_everything_around_a_corrupt_object() {
     );
     flip_first_bit(&bucket.object_with("logs-b"));
 
-    let (restored, report) = Broker::restored(&bucket, "", 10);
+    let (restored, report) = Broker::restored(&bucket, "", 1);
     assert_eq!(
         [lost(&report, "logs/0"), lost(&report, "orders/0")],
         [vec![[1, 2]], vec![]]
@@ -151,7 +151,7 @@ fn restores_save_everything_around_a_corrupt_object() {
     );
     drop(restored);
 
-    let losses = broker.line_exiting("topic restore logs --as copy", 10)["losses"].to_string();
+    let losses = broker.line_exiting("topic restore logs --as copy", 1)["losses"].to_string();
     assert!(losses.contains("offsets 1 up to 2 of copy/0"), "{losses}");
     assert_eq!(broker.values("copy"), "logs-a logs-c");
 
@@ -170,7 +170,7 @@ fn a_restore_falls_back_on_an_earlier_manifest_or_backup() {
     manifests.retain(|manifest| manifest.parent() == folder.parent());
     flip_first_bit(&manifests[1]);
 
-    let (restored, report) = Broker::restored(&bucket, "", 10);
+    let (restored, report) = Broker::restored(&bucket, "", 1);
     assert_eq!(report["unreadable_backups"].as_array().unwrap().len(), 1);
     assert_eq!(lost(&report, "orders/0"), [[1, 2]]);
     assert_eq!(restored.values("orders"), "orders-a");
@@ -204,10 +204,10 @@ async fn a_transaction_whose_abort_marker_is_lost_stays_aborted() {
     }
     std::fs::remove_file(bucket.object_with("beside-the-marker")).unwrap();
 
-    broker.line_exiting("topic restore orders --as copy", 10);
+    broker.line_exiting("topic restore orders --as copy", 1);
     assert_eq!(broker.values("copy"), "committed");
     assert_eq!(
-        Broker::restored(&bucket, "", 10).0.values("orders"),
+        Broker::restored(&bucket, "", 1).0.values("orders"),
         "committed"
     );
 }

@@ -170,8 +170,10 @@ fn every_quoted_command_exists_with_its_flags() {
     for (file, command) in named {
         let words: Vec<&str> = command.split_whitespace().collect();
         let is_name = |word: &&&str| {
-            word.chars()
-                .all(|c| c.is_ascii_lowercase() || c.is_ascii_digit())
+            !word.starts_with('-')
+                && word
+                    .chars()
+                    .all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-')
         };
         let names: Vec<&str> = words.iter().take(2).take_while(is_name).copied().collect();
 
