@@ -213,6 +213,12 @@ impl Backups {
         Ok(())
     }
 
+    /// Returns the destination for a client's request, which another broker answers if this one has the wrong bucket.
+    fn shared_destination(&self) -> Result<Destination, BackupError> {
+        check_not_excluded(&self.view, self.node)?;
+        self.destination()
+    }
+
     fn destination(&self) -> Result<Destination, BackupError> {
         let (bucket, options) = self
             .tiering
@@ -278,6 +284,17 @@ impl From<UploadError> for BackupError {
             other => Self::Unavailable(other.to_string()),
         }
     }
+}
+
+/// Fails on a broker that lacks the cluster's bucket, in a way that makes the client ask another broker.
+pub(crate) fn check_not_excluded(view: &NodeView, node: NodeId) -> Result<(), BackupError> {
+    if view.image().lacks_bucket(node) {
+        return Err(BackupError::Unavailable(format!(
+            "broker {node} cannot use the cluster's bucket: run `raftline cluster health`"
+        )));
+    }
+
+    Ok(())
 }
 
 /// Awaits `work`, and audits it as `action` if there is one.

@@ -12,7 +12,7 @@ mod partition_copy;
 mod plan;
 mod supervisor;
 
-use crate::backups::BackupError;
+use crate::backups::{BackupError, check_not_excluded};
 use crate::batches::BatchValidator;
 use crate::cluster::{Cluster, Reason, Refused};
 use crate::groups::router::GroupRouter;
@@ -60,6 +60,7 @@ impl TopicRestores {
         &self,
         request: api::RestoreTopicRequest,
     ) -> Result<api::RestoreTopicResponse, BackupError> {
+        check_not_excluded(&self.view, self.node)?;
         let image = self.confirmed_image().await?;
         let plan = Box::pin(self.plan(&image, &request)).await?;
         let name = plan.response.topic.clone();
@@ -98,6 +99,7 @@ impl TopicRestores {
         &self,
         request: api::DescribeTopicRestoreRequest,
     ) -> Result<api::DescribeTopicRestoreResponse, BackupError> {
+        check_not_excluded(&self.view, self.node)?;
         let image = self.confirmed_image().await?;
         let topic = image.topics.named(&request.topic);
         let restore = topic.and_then(|topic| topic.link.as_ref()?.restore.as_ref());
@@ -182,6 +184,12 @@ impl TopicRestores {
 
     fn bucket(&self) -> Result<&Arc<dyn Bucket>, BackupError> {
         self.tiering.bucket().ok_or_else(|| self.no_bucket())
+    }
+
+    /// Fails unless this broker's bucket has the cluster's marker now.
+    async fn verify_bucket(&self) -> Result<(), BackupError> {
+        let guard = self.tiering.guard().ok_or_else(|| self.no_bucket())?;
+        Ok(guard.verify().await?)
     }
 
     fn chunks(&self) -> Result<BudgetedChunks, BackupError> {

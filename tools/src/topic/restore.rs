@@ -67,7 +67,8 @@ pub(super) async fn run(common: &GlobalOptions, args: RestoreTopicArgs) -> anyho
         losses.is_empty(),
         Code::CorruptData,
         "the topic was restored without the lost records. To get them, put their objects back or choose another \
-         backup, and restore again"
+         backup, and restore again. If the original topic still has them, `raftline bucket verify --repair` uploads \
+         them for the next backup"
     );
     Ok(())
 }

@@ -77,6 +77,13 @@ fn a_broker_with_another_bucket_or_none_uploads_nothing_and_leads_nothing() {
         cluster.write("events", &format!("record-{end}\n"));
         until_uploads(&cluster, "local_start_offset", end);
         assert_eq!(cluster.until_ok(&["backup", "create"])["consistent"], true);
+
+        // The CLI asks any broker.
+        for _ in 0..12 {
+            let (status, backups) = cluster.run(&["backup", "list"]);
+            assert_eq!(status, Some(0), "{backups}");
+            assert_ne!(backups, json!([]));
+        }
     }
 
     cluster.kill(1);

@@ -154,6 +154,7 @@ fn restores_save_everything_around_a_corrupt_object() {
     let losses = broker.line_exiting("topic restore logs --as copy", 1)["losses"].to_string();
     assert!(losses.contains("offsets 1 up to 2 of copy/0"), "{losses}");
     assert_eq!(broker.values("copy"), "logs-a logs-c");
+    broker.until_warning("backup_damaged");
 
     broker.line_exiting("bucket verify", 10);
     assert_eq!(damaged_flags(&broker), [false, true, true]);

@@ -278,7 +278,8 @@ impl Controller {
             bucket, cluster, ..
         } = &self.destination;
         let service = host.service;
-        let is_agreed = host.renew_survey().await == Agreement::Reached;
+        let agreement = host.renew_survey().await;
+        let is_agreed = agreement == Agreement::Reached;
         service.verify_bucket().await?;
 
         let mut last_id = host.last_id.write().await;
@@ -323,6 +324,14 @@ impl Controller {
             order.id = Self::next_id(&mut last_id, &catalog)?;
             order.reuses_objects = false;
             (backup, findings) = take_inspected(host, &order, trusted, &findings).await?;
+        }
+
+        // During a move to another bucket, the missing objects may be in that of another broker.
+        if let Agreement::Pending(cause) = agreement
+            && findings.is_damaged()
+        {
+            let doubt = format!("objects may be in another broker's bucket, because {cause}");
+            backup.inconsistencies.insert(0, doubt);
         }
 
         if let Some(cleanup) = self.running_cleanup.lock().as_ref() {

@@ -11,6 +11,7 @@ use raftline_shard::topic_configs::tiers::topic_uploads;
 use raftline_tiering::backup::catalog::Catalog;
 use raftline_tiering::backup::inspection::Findings;
 use raftline_tiering::backup::{self, Backup, BackupId, TopicBackup};
+use raftline_tiering::bucket::Bucket;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -21,10 +22,7 @@ impl Backups {
         _: api::ListBackupsRequest,
     ) -> BoxFuture<'_, Result<api::ListBackupsResponse, BackupError>> {
         Box::pin(async move {
-            let Destination {
-                bucket, cluster, ..
-            } = self.destination()?;
-            let catalog = Catalog::read(&bucket, cluster).await?;
+            let (_, catalog) = self.read_catalog().await?;
             let backups = catalog.backups().into_iter().map(|backup| {
                 let damaged = catalog.is_damaged(backup.id);
                 api::BackupListing {
@@ -47,10 +45,7 @@ impl Backups {
         request: api::DescribeBackupRequest,
     ) -> BoxFuture<'_, Result<api::DescribeBackupResponse, BackupError>> {
         Box::pin(async move {
-            let Destination {
-                bucket, cluster, ..
-            } = self.destination()?;
-            let catalog = Catalog::read(&bucket, cluster).await?;
+            let (bucket, catalog) = self.read_catalog().await?;
             let mut listed = catalog.backups();
             let id = BackupId::parse(&request.id);
             listed.retain(|backup| request.id.is_empty() || Some(backup.id) == id);
@@ -82,7 +77,7 @@ impl Backups {
         request: api::DescribeBucketRequest,
     ) -> BoxFuture<'_, Result<api::DescribeBucketResponse, BackupError>> {
         Box::pin(async move {
-            self.destination()?;
+            self.shared_destination()?;
             let backup_all_topics = self.tiering.backup_settings().all_topics;
             let selected = self.select_topics(&request.topic)?;
             let mut statuses = self.upload_statuses(&selected).await;
@@ -117,6 +112,20 @@ impl Backups {
 
             Ok(api::DescribeBucketResponse { topics })
         })
+    }
+
+    /// Lists the backups. A wrong or emptied bucket causes an error, instead of an empty list.
+    async fn read_catalog(&self) -> Result<(Arc<dyn Bucket>, Catalog), BackupError> {
+        let Destination {
+            bucket, cluster, ..
+        } = self.shared_destination()?;
+
+        let catalog = Catalog::read(&bucket, cluster).await?;
+        if catalog.backups().is_empty() {
+            self.verify_bucket().await?;
+        }
+
+        Ok((bucket, catalog))
     }
 
     /// Returns the named topic or, for an empty name, all topics in the order of their names.

@@ -55,7 +55,7 @@ impl Backups {
         &self,
         inquiry: BackupInquiry,
     ) -> Result<T, BackupError> {
-        self.destination()?;
+        self.shared_destination()?;
 
         let answer: Packed = self.ask_leader(GroupId::COORDINATOR, inquiry).await?;
         Ok(answer.message().ok_or(InquiryError::Unsupported)?)

@@ -18,7 +18,7 @@ impl Backups {
     /// # Errors
     /// Fails if this broker has no bucket.
     pub fn settings(&self) -> Result<api::BackupSettings, BackupError> {
-        self.destination()?;
+        self.shared_destination()?;
 
         let state = self.tiering.backup_state();
         let settings = state.settings();

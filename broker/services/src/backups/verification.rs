@@ -30,7 +30,7 @@ impl Backups {
         &self,
         request: VerifyBucketRequest,
     ) -> Result<VerifyBucketResponse, BackupError> {
-        self.destination()?;
+        self.shared_destination()?;
         let topics = self.select_topics(&request.topic)?;
         if request.repair && request.cursor.is_none() {
             Box::pin(self.adopt_emptied_bucket()).await?;

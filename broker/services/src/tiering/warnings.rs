@@ -85,7 +85,9 @@ impl Tiering {
             }),
             lagging_uploads(&statuses),
             inherited_objects(&statuses).or_else(|| inheriting_backup(summary.as_ref()?)),
-            summary.as_ref().and_then(damaged_backup),
+            summary
+                .as_ref()
+                .and_then(|summary| self.damaged_backup(summary)),
             backups.and_then(|(summary, interval)| {
                 old_backup(summary, interval, self.clock.now().wall.0)
             }),
@@ -133,6 +135,29 @@ impl Tiering {
             kind: "failing",
             message,
             partitions: damaged.len() as u64,
+        })
+    }
+
+    fn damaged_backup(&self, summary: &BackupSummary) -> Option<BucketWarning> {
+        let (id, damage) = summary.damage.as_ref()?;
+
+        let survey = self.survey_warnings.lock();
+        let advice = if survey
+            .bucket
+            .iter()
+            .any(|warning| warning.kind == "unverified")
+        {
+            "The objects may be in another broker's bucket. Give all brokers the same one, and run `raftline backup \
+             create`"
+        } else {
+            "Run `raftline bucket verify --repair`, and then `raftline backup create`. If no replica has the records, \
+             put the object back, or give them up with `raftline topic delete-records`"
+        };
+
+        Some(BucketWarning {
+            kind: "backup_damaged",
+            message: format!("the last backup, {id}, is damaged: {damage}. {advice}"),
+            partitions: 0,
         })
     }
 
@@ -245,19 +270,6 @@ fn inheriting_backup(summary: &BackupSummary) -> Option<BucketWarning> {
     );
     Some(BucketWarning {
         kind: "inherited",
-        message,
-        partitions: 0,
-    })
-}
-
-fn damaged_backup(summary: &BackupSummary) -> Option<BucketWarning> {
-    let (id, damage) = summary.damage.as_ref()?;
-    let message = format!(
-        "the last backup, {id}, is damaged: {damage}. Run `raftline bucket verify --repair`. If no replica has the \
-         records, put the object back, or give them up with `raftline topic delete-records`"
-    );
-    Some(BucketWarning {
-        kind: "backup_damaged",
         message,
         partitions: 0,
     })

@@ -2,6 +2,8 @@
 
 use super::{TopicRestores, plan};
 use crate::backups::BackupError;
+use crate::inquiry::Inquiry;
+use crate::inquiry::backups::BackupInquiry;
 use raftline_proto::links::TopicRestore;
 use raftline_tiering::backup::BackupId;
 use raftline_tiering::backup::catalog::{Catalog, store_marks};
@@ -18,11 +20,7 @@ impl TopicRestores {
         loss: Loss,
     ) -> Result<(), BackupError> {
         let bucket = self.bucket()?;
-        self.tiering
-            .guard()
-            .ok_or_else(|| self.no_bucket())?
-            .verify()
-            .await?;
+        self.verify_bucket().await?;
 
         let backups = Catalog::read(bucket, restore.cluster).await?.backups();
         let listed = plan::find_backup(&backups, &restore.backup)?;
@@ -30,6 +28,13 @@ impl TopicRestores {
         let mut findings = Findings::default();
         findings.add_losses(folder, vec![loss]);
         store_marks(bucket, restore.cluster, (listed.id, listed.time), &findings).await?;
+
+        // This updates the controller's warnings. If it fails, the next backup or clean-up does.
+        let nodes: Vec<_> = self.view.image().brokers.keys().copied().collect();
+        let inquiry = Inquiry::Backups(BackupInquiry::MarksChanged);
+        self.inspection
+            .inquire_all::<Result<(), BackupError>>(nodes, &inquiry)
+            .await;
         Ok(())
     }
 

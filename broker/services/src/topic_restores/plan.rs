@@ -53,7 +53,12 @@ impl TopicRestores {
             .cluster
             .as_ref()
             .ok_or_else(|| unavailable("the cluster has not formed yet"))?;
-        let candidates = candidates(backup::list_backups(bucket, *cluster).await?, request)?;
+
+        let backups = backup::list_backups(bucket, *cluster).await?;
+        if backups.is_empty() {
+            self.verify_bucket().await?;
+        }
+        let candidates = candidates(backups, request)?;
 
         // A repeated request must not choose a backup of its own unfinished topic.
         let unfinished = image
