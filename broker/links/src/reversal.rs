@@ -1,6 +1,7 @@
 //! Turns a promoted link around. It runs on the old source, which adopts its own topics as copies.
 
 mod histories;
+mod tombstones;
 
 use crate::context::{LinkContext, Mode, concurrently};
 use crate::limits::{CUTOVER_INTERVAL, READ_ONLY_TIMEOUT};
@@ -108,6 +109,16 @@ pub(crate) async fn run(
     if problems.has_errors() {
         return Ok(response(CutoverState::Blocked, &problems));
     }
+
+    Box::pin(tombstones::warn_of_expired(
+        &source,
+        &image,
+        &locals,
+        &request.topics,
+        context.now_ms(),
+        &mut problems,
+    ))
+    .await;
     if request.dry_run {
         return Ok(response(CutoverState::Ready, &problems));
     }
@@ -336,6 +347,7 @@ fn compare_end(name: &str, end: Option<u64>, recorded: u64) -> Result<(), Proble
     }
 }
 
+/// Builds the response. Its `blockers` also carry the warnings, which differ in their severity.
 fn response(state: CutoverState, problems: &Problems) -> ReverseLinkResponse {
     ReverseLinkResponse {
         state: state.into(),

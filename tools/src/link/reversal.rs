@@ -174,6 +174,11 @@ fn report(
     let name = &spec.name;
     let topics = counted(request.topics.len(), "topic");
     let state = response.state();
+    let (warnings, blockers): (Vec<pb::Problem>, Vec<pb::Problem>) = response
+        .blockers
+        .iter()
+        .cloned()
+        .partition(|problem| problem.severity() == pb::Severity::Warning);
 
     let mut text = if request.dry_run {
         format!("{DRY_RUN} ")
@@ -200,7 +205,8 @@ fn report(
         "dry_run": request.dry_run,
         "settings": settings::document(&spec),
         "topics": status::topic_documents(&request.topics),
-        "blockers": problems::documents(&response.blockers),
+        "blockers": problems::documents(&blockers),
+        "warnings": problems::documents(&warnings),
     });
     common.print(&text, &document)?;
 
@@ -209,7 +215,7 @@ fn report(
             state != CutoverState::Blocked,
             Code::InvalidState,
             "the link was not reversed, and the old source's topics may stay read-only (raftline.read.only): {}",
-            problems::summary(&response.blockers)
+            problems::summary(&blockers)
         );
         fail!(
             Code::TimedOut,

@@ -66,7 +66,9 @@ fn a_link_is_updated_verified_promoted_and_reversed() {
     assert_eq!(run(&target, "link promote old")["state"], "done");
     assert_eq!(run(&target, "topic describe orders")["link"], Value::Null);
 
-    assert_eq!(run(&target, &reverse)["state"], "done");
+    let report = run(&target, &reverse);
+    assert_eq!(report["state"], "done");
+    assert_eq!(report["warnings"], json!([]));
     run(&target, "produce orders --template y");
     until_copied(&source, 4);
 }
@@ -194,4 +196,26 @@ fn records_below_the_start_of_a_copy_are_missing_unless_its_retention_deletes_th
     );
     assert_eq!(run(&source, "link verify old")["equal"], true);
     assert_eq!(run(&source, "link promote old")["state"], "done");
+}
+
+#[test]
+fn a_late_reversal_of_a_compacted_topic_succeeds_with_a_warning() {
+    let (source, target) = linked_pair();
+    run(&target, "link promote old");
+    run(
+        &target,
+        "topic alter orders -c cleanup.policy=compact -c delete.retention.ms=1",
+    );
+
+    let reverse = format!("link reverse old --to {}", source.address);
+    let preview = format!("{reverse} --dry-run");
+    let text = target.text(&words(&preview), b"");
+    assert!(text.contains("warning: orders: "), "{text}");
+
+    for (line, state) in [(preview, "ready"), (reverse, "done")] {
+        let report = run(&target, &line);
+        assert_eq!(report["state"], state);
+        assert_eq!(report["blockers"], json!([]));
+        assert_eq!(findings(&report["warnings"]), ["compaction_lag orders"]);
+    }
 }
