@@ -153,6 +153,15 @@ async fn try_to_begin(
             problems.note(outcome);
         }
         Cutover::Failover => {
+            if link.phase == LinkPhase::Paused {
+                problems.add(warning(
+                    LINK_PAUSED,
+                    "",
+                    "the link is paused, so its last known state may be old, and the source may have more records",
+                    "If the source is reachable, resume the link and let it catch up before a failover",
+                ));
+            }
+
             Box::pin(missing::warn_of_known(context, &link, &scope, problems)).await;
         }
     }
@@ -177,7 +186,7 @@ async fn prepare_promotion(
 ) -> Result<(), Problem> {
     if link.phase == LinkPhase::Paused {
         return Err(error(
-            "link_paused",
+            LINK_PAUSED,
             "",
             "the link is paused",
             "Resume the link, or fail over",
@@ -340,4 +349,5 @@ async fn late_records(
     is_complete
 }
 
+const LINK_PAUSED: &str = "link_paused";
 const TABLE_INCOMPLETE: &str = "table_incomplete";

@@ -69,7 +69,7 @@ fn brief_topic(topic: &TopicImage, statuses: &Statuses, now_ms: i64) -> api::Lin
     described
 }
 
-/// Describes a topic with the partitions that have a problem, or whose loss in a failover is unknown.
+/// Describes a topic with the partitions that are paused, have a problem, or whose loss in a failover is unknown.
 pub(crate) fn cutover_topic(
     topic: &TopicImage,
     statuses: &Statuses,
@@ -78,7 +78,9 @@ pub(crate) fn cutover_topic(
     let mut described = full_topic(topic, statuses, now_ms);
     let is_copying = described.phase() == TopicPhase::Copying;
     described.partitions.retain(|partition| {
-        partition.problem.is_some() || is_copying && partition.source_end.is_none()
+        partition.problem.is_some()
+            || partition.state() == PartitionState::Paused
+            || is_copying && partition.source_end.is_none()
     });
     described
 }

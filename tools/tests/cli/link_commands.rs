@@ -219,3 +219,18 @@ fn a_late_reversal_of_a_compacted_topic_succeeds_with_a_warning() {
         assert_eq!(findings(&report["warnings"]), ["compaction_lag orders"]);
     }
 }
+
+#[test]
+fn a_failover_reports_that_the_link_is_paused() {
+    let (_source, target) = linked_pair();
+    run(&target, "link pause old");
+
+    eventually("the paused partition", || {
+        let report = run(&target, "link failover old --dry-run");
+        report["topics"][0]["partitions"][0]["state"] == "paused"
+    });
+
+    for line in ["link failover old --dry-run", "link failover old --yes"] {
+        assert_eq!(findings(&run(&target, line)["warnings"]), ["link_paused "]);
+    }
+}
