@@ -230,6 +230,9 @@ fn a_failover_reports_that_the_link_is_paused() {
         report["topics"][0]["partitions"][0]["state"] == "paused"
     });
 
+    let link = run(&target, "link describe old");
+    assert!(link["lag_ms"].is_u64(), "{link}");
+
     for line in ["link failover old --dry-run", "link failover old --yes"] {
         assert_eq!(findings(&run(&target, line)["warnings"]), ["link_paused "]);
     }
