@@ -33,6 +33,13 @@ struct Worker {
     schemas: SchemaCache,
     /// The latest problems of each loop. The cutover's loop has no [`Part`].
     problems: Mutex<BTreeMap<Option<Part>, Vec<Problem>>>,
+    missing: Arc<MissingData>,
+}
+
+/// The last result of [`Part::Missing`]. It outlives a [`Worker`], because a failover needs it after a pause too.
+struct MissingData {
+    link: Arc<LinkRecord>,
+    problems: Mutex<Problems>,
 }
 
 /// The subject of one loop.
@@ -52,11 +59,13 @@ pub(crate) async fn run(context: Arc<LinkContext>) {
     let mut changes = view.changes();
     let mut tasks = JoinSet::new();
     let mut workers: Vec<(Arc<LinkRecord>, AbortHandle)> = Vec::new();
+    let mut missing_by_link: BTreeMap<String, Arc<MissingData>> = BTreeMap::new();
 
     loop {
         changes.borrow_and_update();
         let wanted = controlled_links(&context);
         context.forget_sources(&view.image());
+        missing_by_link.retain(|_, missing| wanted.iter().any(|link| missing.applies_to(link)));
 
         for (link, task) in &workers {
             if !wanted.contains(link) {
@@ -67,11 +76,18 @@ pub(crate) async fn run(context: Arc<LinkContext>) {
         // A successor starts only after its predecessor has ended and removed its report.
         for link in wanted {
             if workers.iter().all(|(running, _)| running.name != link.name) {
+                let missing = missing_by_link.entry(link.name.clone()).or_insert_with(|| {
+                    Arc::new(MissingData {
+                        link: Arc::clone(&link),
+                        problems: Mutex::default(),
+                    })
+                });
                 let worker = Worker {
                     context: Arc::clone(&context),
                     link: Arc::clone(&link),
                     schemas: SchemaCache::default(),
                     problems: Mutex::default(),
+                    missing: Arc::clone(missing),
                 };
                 workers.push((link, tasks.spawn(worker.run().boxed())));
             }
@@ -108,8 +124,22 @@ fn controlled_links(context: &LinkContext) -> Vec<Arc<LinkRecord>> {
     broker.view.image().links.iter().cloned().collect()
 }
 
+impl MissingData {
+    /// Returns whether `link` has the same settings, and has not ended.
+    fn applies_to(&self, link: &LinkRecord) -> bool {
+        let in_same_phase = LinkRecord {
+            phase: link.phase,
+            ..LinkRecord::clone(&self.link)
+        };
+
+        link.phase != LinkPhase::Ended && in_same_phase == *link
+    }
+}
+
 impl Worker {
     async fn run(self) {
+        self.publish(Some(Part::Missing), &self.missing.problems.lock());
+
         tokio::join!(
             Box::pin(self.finish_cutovers()),
             Box::pin(self.copy_metadata())
@@ -187,8 +217,11 @@ impl Worker {
         let outcome = Box::pin(self.copy(part, selection, &mut problems)).await;
 
         // A failover needs the last findings from before the source failed. The other loops report that failure.
-        if part == Part::Missing && outcome.is_err() {
-            return;
+        if part == Part::Missing {
+            if outcome.is_err() {
+                return;
+            }
+            self.missing.problems.lock().clone_from(&problems);
         }
 
         problems.note(outcome);

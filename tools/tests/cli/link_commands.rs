@@ -154,6 +154,16 @@ fn missing_names_block_a_promotion_until_they_are_accepted() {
         (warnings == expected[..2]).then_some(()).ok_or(warnings)
     });
 
+    run(&target, "link pause old");
+    eventually("the same warnings after a pause", || {
+        let report = run(&target, "link failover old --dry-run");
+        let warnings = findings(&report["warnings"]);
+        (warnings == ["link_paused ", expected[0], expected[1]])
+            .then_some(())
+            .ok_or(warnings)
+    });
+    run(&target, "link resume old");
+
     let report = run(&target, "link promote old --accept-missing");
     assert_eq!(report["state"], "done");
     assert_eq!(findings(&report["warnings"]), expected);
