@@ -92,7 +92,7 @@ pub(crate) async fn check_groups(
     warn_of_unmatched(patterns, &existing, "group", problems);
 
     let mut absent = absent_names(patterns, &existing);
-    absent.truncate(NAMES_AT_ONCE);
+    cap_groups(&mut absent, severity, problems);
     let answers = job
         .source
         .committed_offsets(&absent, Stability::Any)
@@ -165,6 +165,21 @@ pub(super) fn absent_topics(selection: &Selection, existing: &BTreeSet<&str>) ->
     absent
 }
 
+/// Keeps the groups that fit into one request, and reports the others as missing, because nothing has excused them.
+fn cap_groups(absent: &mut Vec<String>, severity: Severity, problems: &mut Problems) {
+    for name in absent.iter().skip(NAMES_AT_ONCE) {
+        problems.add(problem(
+            severity,
+            GROUP_MISSING,
+            name,
+            "the link names this group, but the source does not list it, and too many groups are absent to check each",
+            "Remove the groups that have moved from the link's --groups, or promote with --accept-missing",
+        ));
+    }
+
+    absent.truncate(NAMES_AT_ONCE);
+}
+
 fn absent_names(patterns: &[Pattern], existing: &BTreeSet<&str>) -> Vec<String> {
     let absent: BTreeSet<String> = patterns
         .iter()
@@ -193,6 +208,24 @@ fn warn_of_unmatched(
                 format!("the pattern matches no {kind} that the link's user may describe"),
                 "Check the pattern, and the user's permissions on the source",
             ));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_group_beyond_the_cap_blocks_a_promotion() {
+        for (count, is_blocked) in [(NAMES_AT_ONCE, false), (NAMES_AT_ONCE + 1, true)] {
+            let mut absent: Vec<String> = (0..count).map(|number| number.to_string()).collect();
+            let mut problems = Problems::default();
+
+            cap_groups(&mut absent, Severity::Error, &mut problems);
+
+            assert_eq!(absent.len(), NAMES_AT_ONCE);
+            assert_eq!(problems.has_errors(), is_blocked);
         }
     }
 }
