@@ -14,6 +14,8 @@ pub struct Field {
     /// `None` if the schema allows several types, or does not say.
     pub kind: Option<FieldKind>,
     pub is_nullable: bool,
+    /// True if the field takes any string, including an empty one. Enums, UUIDs and bytes do not count.
+    pub is_string: bool,
 }
 
 /// The type of a [`Field`].
@@ -42,6 +44,7 @@ pub(crate) fn avro(schema: &AvroGraph) -> Vec<Field> {
         name: field.name.clone(),
         kind: avro_kind(schema, field.of),
         is_nullable: schema.is_nullable(field.of),
+        is_string: is_avro_string(schema, field.of),
     });
     fields.collect()
 }
@@ -51,6 +54,7 @@ pub(crate) fn protobuf(message: &MessageDescriptor) -> Vec<Field> {
         name: field.name().to_owned(),
         kind: protobuf_kind(&field),
         is_nullable: true,
+        is_string: is_protobuf_string(&field),
     });
     fields.collect()
 }
@@ -86,6 +90,16 @@ fn avro_kind(schema: &AvroGraph, id: TypeId) -> Option<FieldKind> {
     })
 }
 
+fn is_avro_string(schema: &AvroGraph, id: TypeId) -> bool {
+    match schema.get(id) {
+        Type::Union(variants) => variants
+            .iter()
+            .any(|variant| is_avro_string(schema, *variant)),
+        Type::String => schema.logical_type(id).is_none(),
+        _ => false,
+    }
+}
+
 fn logical_kind(logical: LogicalType) -> Option<FieldKind> {
     match logical {
         LogicalType::Decimal { .. } | LogicalType::BigDecimal => Some(FieldKind::Number),
@@ -114,6 +128,22 @@ fn protobuf_kind(field: &FieldDescriptor) -> Option<FieldKind> {
     })
 }
 
+fn is_protobuf_string(field: &FieldDescriptor) -> bool {
+    // An empty string would select its member of a oneof, and conflict with the member that has a value.
+    let has_alternatives = field
+        .containing_oneof()
+        .is_some_and(|oneof| oneof.fields().count() > 1);
+    if field.is_list() || has_alternatives {
+        return false;
+    }
+
+    match field.kind() {
+        Kind::String => true,
+        Kind::Message(inner) => inner.full_name() == "google.protobuf.StringValue",
+        _ => false,
+    }
+}
+
 fn json_field(root: &Value, name: &str, schema: &Value) -> Field {
     let choices = ["oneOf", "anyOf"]
         .into_iter()
@@ -121,9 +151,11 @@ fn json_field(root: &Value, name: &str, schema: &Value) -> Field {
         .flatten();
     let mut types = Vec::new();
     let mut formats = Vec::new();
+    let mut is_restricted = false;
     for choice in choices.chain([schema]) {
         let choice = resolve(root, choice);
         formats.extend(choice["format"].as_str());
+        is_restricted |= restricts_strings(choice);
         match &choice["type"] {
             Value::Array(names) => types.extend(names.iter().filter_map(Value::as_str)),
             single => types.extend(single.as_str()),
@@ -147,7 +179,21 @@ fn json_field(root: &Value, name: &str, schema: &Value) -> Field {
         name: name.to_owned(),
         kind,
         is_nullable,
+        is_string: types.contains(&"string") && !is_restricted,
     }
+}
+
+/// Returns true if a JSON Schema has a keyword that can reject the empty string.
+fn restricts_strings(schema: &Value) -> bool {
+    ["enum", "const", "pattern"]
+        .into_iter()
+        .any(|key| schema.get(key).is_some())
+        || schema["minLength"]
+            .as_u64()
+            .is_some_and(|length| length > 0)
+        || schema["format"]
+            .as_str()
+            .is_some_and(|format| NON_EMPTY_FORMATS.contains(&format))
 }
 
 /// Follows references within a JSON Schema. They can form a cycle.
@@ -159,3 +205,20 @@ fn resolve<'a>(root: &'a Value, schema: &'a Value) -> &'a Value {
     .last()
     .unwrap_or(schema)
 }
+
+/// The formats of JSON Schema that an empty string does not match.
+const NON_EMPTY_FORMATS: [&str; 13] = [
+    "date",
+    "date-time",
+    "time",
+    "duration",
+    "email",
+    "idn-email",
+    "hostname",
+    "idn-hostname",
+    "ipv4",
+    "ipv6",
+    "uri",
+    "iri",
+    "uuid",
+];

@@ -86,6 +86,49 @@ fn a_database_export_is_read_with_every_kind_of_schema() {
 }
 
 #[test]
+fn a_quoted_cell_in_a_string_field_is_never_null() {
+    let broker = Broker::start();
+    let export = r#"id,at,paid,note
+1,,,
+2,,,\N
+"3","","",""
+"4","\N","\N","\N"
+"#;
+
+    for (name, schema) in [
+        ("p.avsc", AVRO),
+        ("p.proto", PROTOBUF),
+        ("p.json", JSON_SCHEMA),
+    ] {
+        create(&broker, name, schema);
+        let produce = format!("produce {name} --csv --schema {name}");
+        run(&broker, &produce, export);
+        run(
+            &broker,
+            &format!("{produce} --text-column note"),
+            "id,note\n5,\"\"\n",
+        );
+
+        let records = decoded(&broker, name);
+        let notes: Vec<Option<&str>> = records
+            .iter()
+            .map(|record| record["note"].as_str())
+            .collect();
+        assert_eq!(
+            notes,
+            [None, None, Some(""), Some(r"\N"), Some("")],
+            "{name}"
+        );
+        for record in &records {
+            assert!(
+                record["at"].is_null() && record["paid"].is_null(),
+                "{record}"
+            );
+        }
+    }
+}
+
+#[test]
 fn files_without_a_schema_are_sent_whole_and_doubts_name_their_column() {
     let broker = Broker::start();
     run(&broker, "topic create t -p 1", "");

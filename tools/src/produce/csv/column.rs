@@ -22,6 +22,8 @@ pub(super) struct Column {
     is_nullable: bool,
     /// True if the schema allows null, so that a cell may spell it as databases do.
     reads_null_words: bool,
+    /// True if the cells go to a string field of the schema, where a quoted cell is never null.
+    is_string: bool,
     pub(super) mark: Option<DecimalMark>,
 }
 
@@ -89,6 +91,7 @@ impl Column {
                 source,
                 is_nullable: field.is_none_or(|field| field.is_nullable),
                 reads_null_words,
+                is_string: kind == FieldKind::Text && field.is_some_and(|field| field.is_string),
                 mark: args.decimal_mark.or_else(|| infer_mark(sheet, index)),
             };
             if let Some(warning) = warnings::of_column(&column, sheet, args) {
@@ -102,13 +105,12 @@ impl Column {
 
     /// Returns this column's cell as JSON, or `None` if the field is left out.
     pub(super) fn json(&self, row: &Row, args: &CsvArgs) -> anyhow::Result<Option<String>> {
-        let is_text = self.kind == FieldKind::Text;
-        let cell = &row.cells[self.index];
-        let cell = if is_text { cell } else { cell.trim() };
-        if self.is_null(cell) {
+        if self.is_null(row) {
             return Ok(Some("null".to_owned()));
         }
-        if cell.is_empty() && !is_text {
+
+        let cell = self.cell(row);
+        if cell.is_empty() && self.kind != FieldKind::Text {
             return Ok(None);
         }
 
@@ -154,7 +156,13 @@ impl Column {
     }
 
     /// Returns true if the cell stands for null. In a text column, `NULL` could be a real value, so it stays text.
-    pub(super) fn is_null(&self, cell: &str) -> bool {
+    pub(super) fn is_null(&self, row: &Row) -> bool {
+        // Databases quote a string that would otherwise be read as null.
+        if self.is_string && row.is_quoted[self.index] {
+            return false;
+        }
+
+        let cell = self.cell(row);
         if cell.is_empty() {
             return self.is_nullable;
         }
@@ -162,6 +170,16 @@ impl Column {
         let is_word = cell == NULL_ESCAPE
             || (self.kind != FieldKind::Text && cell.eq_ignore_ascii_case(NULL_WORD));
         self.reads_null_words && is_word
+    }
+
+    /// Returns this column's cell. Only text keeps the spaces around it.
+    fn cell<'a>(&self, row: &'a Row) -> &'a str {
+        let cell = &row.cells[self.index];
+        if self.kind == FieldKind::Text {
+            cell
+        } else {
+            cell.trim()
+        }
     }
 }
 

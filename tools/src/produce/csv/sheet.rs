@@ -22,6 +22,8 @@ pub(super) struct Sheet {
 pub(super) struct Row {
     pub(super) line: u64,
     pub(super) cells: StringRecord,
+    /// For each cell, true if the file encloses it in quotes.
+    pub(super) is_quoted: Vec<bool>,
 }
 
 /// The column names, from a line or from `--columns`.
@@ -291,12 +293,13 @@ fn split(text: &str, separator: u8, mut line: u64) -> anyhow::Result<Vec<Row>> {
         let up_to = usize::try_from(reader.position().byte())?;
         let source = text[from..up_to].trim_start_matches('\n');
         line += (up_to - from - source.len()) as u64;
-        check_quotes(source, &cells, line)?;
+        let is_quoted = check_quotes(source, &cells, line)?;
 
         if cells.iter().any(|cell| !cell.trim().is_empty()) {
             rows.push(Row {
                 line,
                 cells: cells.clone(),
+                is_quoted,
             });
         }
         line += source.matches('\n').count() as u64;
@@ -307,9 +310,14 @@ fn split(text: &str, separator: u8, mut line: u64) -> anyhow::Result<Vec<Row>> {
 }
 
 /// Compares the cells with their source. The library accepts any quoting, so a stray quote would swallow later rows.
-fn check_quotes(mut source: &str, cells: &StringRecord, line: u64) -> anyhow::Result<()> {
+/// Returns whether each cell is quoted.
+fn check_quotes(mut source: &str, cells: &StringRecord, line: u64) -> anyhow::Result<Vec<bool>> {
+    let mut quoted = Vec::with_capacity(cells.len());
     for (column, cell) in (1_u64..).zip(cells) {
-        let rest = if source.starts_with('"') {
+        let is_quoted = source.starts_with('"');
+        quoted.push(is_quoted);
+
+        let rest = if is_quoted {
             source.strip_prefix(format!("\"{}\"", cell.replace('"', "\"\"")).as_str())
         } else {
             source
@@ -326,7 +334,7 @@ fn check_quotes(mut source: &str, cells: &StringRecord, line: u64) -> anyhow::Re
         source = rest.get(1..).unwrap_or_default();
     }
 
-    Ok(())
+    Ok(quoted)
 }
 
 const TOTALS: [&str; 4] = ["total", "totals", "grand total", "sum"];

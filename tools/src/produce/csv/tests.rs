@@ -1,6 +1,7 @@
-//! Tests of CSV without a schema, in the forms that spreadsheets save.
+//! Tests of CSV in the forms that spreadsheets and databases save.
 
 use super::{Column, CsvArgs, DecimalMark, Sheet, warnings};
+use raftline_codec::{Codec, Language};
 
 fn values(args: &CsvArgs, bytes: &[u8]) -> Vec<String> {
     let records = args.convert(bytes, None).unwrap();
@@ -249,4 +250,62 @@ fn without_a_schema_the_words_of_databases_stay_text() {
         ),
         [r#"{"a":"t","b":"\\N","c":"2026-11-22 08:30:00+00"}"#]
     );
+}
+
+/// Reads one cell for a field of the given type. Returns its JSON, unless it is left out, and the column's warning.
+fn typed_cell(
+    language: Language,
+    field_type: &str,
+    cell: &str,
+) -> (Option<String>, Option<String>) {
+    let schema = if language == Language::Avro {
+        format!(r#"{{"type":"record","name":"R","fields":[{{"name":"a","type":{field_type}}}]}}"#)
+    } else {
+        format!(r#"{{"properties":{{"a":{field_type}}}}}"#)
+    };
+    let codec = Codec::new(1, language, &schema, &[]).unwrap();
+    let fields = codec.fields(None).unwrap();
+
+    let args = CsvArgs {
+        skip_column: vec!["id".to_owned()],
+        ..CsvArgs::default()
+    };
+    let sheet = Sheet::read(format!("id,a\n1,{cell}\n").as_bytes(), &args).unwrap();
+    let columns = Column::all(&sheet, Some(fields.as_slice()), &args).unwrap();
+
+    let json = columns[0].json(&sheet.rows[0], &args).unwrap();
+    (json, warnings::of_column(&columns[0], &sheet, &args))
+}
+
+#[test]
+fn a_quoted_cell_may_be_null_in_a_field_that_is_not_a_string() {
+    for (language, field_type) in [
+        (Language::Avro, r#"["null","long"]"#),
+        (Language::Avro, r#"["null","bytes"]"#),
+        (
+            Language::Avro,
+            r#"["null",{"type":"enum","name":"E","symbols":["A"]}]"#,
+        ),
+        (
+            Language::Avro,
+            r#"["null",{"type":"string","logicalType":"uuid"}]"#,
+        ),
+        (
+            Language::Json,
+            r#"{"type":["null","string"],"format":"email"}"#,
+        ),
+        (
+            Language::Json,
+            r#"{"type":["null","string"],"enum":[null,"A"]}"#,
+        ),
+        (
+            Language::Json,
+            r#"{"type":["null","string"],"minLength":1}"#,
+        ),
+    ] {
+        for cell in [r#""""#, r#""\N""#] {
+            let (json, _) = typed_cell(language, field_type, cell);
+            assert_eq!(json.as_deref(), Some("null"), "{field_type}: {cell}");
+        }
+    }
 }

@@ -24,12 +24,10 @@ pub(super) fn of_column(column: &Column, sheet: &Sheet, args: &CsvArgs) -> Optio
              save the file again"
         } else if may_hold_lists && is_comma_list(cell.trim()) {
             "is read as one number. If it is a list, keep it as text with --text-column. Otherwise add --decimal-mark"
-        } else if may_hold_nulls
-            && [NULL_ESCAPE, NULL_WORD].contains(&cell)
-            && !column.is_null(cell)
+        } else if may_hold_nulls && [NULL_ESCAPE, NULL_WORD].contains(&cell) && !column.is_null(row)
         {
-            "is sent as text, although databases write it for null. For null, leave the cell empty. If it is text, add \
-             --text-column"
+            "is sent as text, although databases write it for null. For null, leave the cell empty, without quotes. \
+             If it is text, add --text-column"
         } else {
             continue;
         };
