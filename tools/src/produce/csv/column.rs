@@ -19,7 +19,7 @@ pub(super) struct Column {
     pub(super) index: usize,
     pub(super) kind: FieldKind,
     pub(super) source: KindSource,
-    is_nullable: bool,
+    pub(super) is_nullable: bool,
     /// True if the schema allows null, so that a cell may spell it as databases do.
     reads_null_words: bool,
     /// True if the cells go to a string field of the schema, where a quoted cell is never null.

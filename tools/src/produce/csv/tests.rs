@@ -309,3 +309,15 @@ fn a_quoted_cell_may_be_null_in_a_field_that_is_not_a_string() {
         }
     }
 }
+
+#[test]
+fn an_empty_cell_is_advised_only_where_it_gives_null() {
+    for (field_type, cell, advice) in [
+        (r#""string""#, r"\N", "the schema must allow null"),
+        (r#"["null","string"]"#, "NULL", "leave the cell empty"),
+        (r#"["null","string"]"#, r#""\N""#, "without quotes"),
+    ] {
+        let (_, warning) = typed_cell(Language::Avro, field_type, cell);
+        assert!(warning.unwrap().contains(advice), "{field_type}: {cell}");
+    }
+}

@@ -26,8 +26,13 @@ pub(super) fn of_column(column: &Column, sheet: &Sheet, args: &CsvArgs) -> Optio
             "is read as one number. If it is a list, keep it as text with --text-column. Otherwise add --decimal-mark"
         } else if may_hold_nulls && [NULL_ESCAPE, NULL_WORD].contains(&cell) && !column.is_null(row)
         {
-            "is sent as text, although databases write it for null. For null, leave the cell empty, without quotes. \
-             If it is text, add --text-column"
+            if column.is_nullable {
+                "is sent as text, although databases write it for null. For null, leave the cell empty, without \
+                 quotes. If it is text, add --text-column"
+            } else {
+                "is sent as text, although databases write it for null. For null, the schema must allow null in this \
+                 field. If it is text, add --text-column"
+            }
         } else {
             continue;
         };
