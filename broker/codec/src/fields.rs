@@ -31,6 +31,8 @@ pub enum FieldKind {
     DateText,
     /// A timestamp that is written in the form of RFC 3339.
     TimestampText,
+    /// Text in another format that is never empty, such as JSON Schema's `time` or `email`.
+    FormattedText,
     /// A record, list or map.
     Nested,
 }
@@ -167,6 +169,9 @@ fn json_field(root: &Value, name: &str, schema: &Value) -> Field {
     let kind = match types[..] {
         ["string"] if formats == ["date"] => Some(FieldKind::DateText),
         ["string"] if formats == ["date-time"] => Some(FieldKind::TimestampText),
+        ["string"] if matches!(formats[..], [format] if NON_EMPTY_FORMATS.contains(&format)) => {
+            Some(FieldKind::FormattedText)
+        }
         ["string"] => Some(FieldKind::Text),
         ["boolean"] => Some(FieldKind::Boolean),
         ["integer"] => Some(FieldKind::Integer),

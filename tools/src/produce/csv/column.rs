@@ -117,7 +117,7 @@ impl Column {
         let expected = |what: &str| format!("expected {what}, found `{cell:.80}`");
         let zone = args.time_zone.as_ref();
         Ok(Some(match self.kind {
-            FieldKind::Text => json!(cell).to_string(),
+            FieldKind::Text | FieldKind::FormattedText => json!(cell).to_string(),
             FieldKind::Boolean => match cell.to_ascii_lowercase().as_str() {
                 "true" | "t" | "yes" | "y" | "on" | "1" => "true".to_owned(),
                 "false" | "f" | "no" | "n" | "off" | "0" => "false".to_owned(),

@@ -321,3 +321,18 @@ fn an_empty_cell_is_advised_only_where_it_gives_null() {
         assert!(warning.unwrap().contains(advice), "{field_type}: {cell}");
     }
 }
+
+#[test]
+fn an_empty_cell_is_left_out_if_the_format_has_no_empty_text() {
+    for (format, cell, expected) in [
+        ("date-time", "", None),
+        ("time", "", None),
+        ("email", "", None),
+        ("time", "08:30:00Z", Some(r#""08:30:00Z""#)),
+        ("uri-reference", "", Some(r#""""#)),
+    ] {
+        let field_type = format!(r#"{{"type":"string","format":"{format}"}}"#);
+        let (json, _) = typed_cell(Language::Json, &field_type, cell);
+        assert_eq!(json.as_deref(), expected, "{format}");
+    }
+}
