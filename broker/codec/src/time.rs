@@ -6,6 +6,7 @@ use jiff::civil::{Date, DateTime, Time};
 use jiff::fmt::temporal::{DateTimeParser, Pieces};
 use jiff::tz::{AmbiguousOffset, TimeZone};
 use raftline_schemas::avro::LogicalType;
+use std::ops::Range;
 
 /// A date or time that is stored as a number. The times hold the length of their unit in nanoseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,6 +38,10 @@ pub enum TimeError {
     TooPrecise,
     #[error("the time is outside the range that the schema stores")]
     OutOfRange,
+    #[error(
+        "the number does not look like a count of the field's unit since 1970. Convert it to that unit, or write a time such as 2026-11-22T08:30Z"
+    )]
+    DoubtfulCount,
 }
 
 /// The origin from which a time counts. Only times of the same scale can be compared.
@@ -88,6 +93,26 @@ impl TimeType {
             return Err(TimeError::TooPrecise);
         }
         i64::try_from(time.as_nanos() / self.unit_nanos()).map_err(|_| TimeError::OutOfRange)
+    }
+
+    /// Converts text as [`Self::count`] does, but also accepts a timestamp's stored number.
+    ///
+    /// # Errors
+    /// As for [`Self::count`], or the number probably has another unit.
+    pub fn count_or_number(self, text: &str, zone: Option<&TimeZone>) -> Result<i64, TimeError> {
+        let outcome = self.count(text, zone);
+        let (Err(TimeError::NotATimestamp), Ok(number)) = (outcome, text.parse::<i64>()) else {
+            return outcome;
+        };
+
+        // Seconds that are read as milliseconds fall in 1970, and microseconds fall after 9999.
+        let seconds = i128::from(number) * self.unit_nanos() / 1_000_000_000;
+        let is_plausible = number == 0 || PLAUSIBLE_SECONDS.contains(&seconds.abs());
+        let is_compact_time = text.len() == 14 && DateTime::strptime("%Y%m%d%H%M%S", text).is_ok();
+        if !is_plausible || is_compact_time {
+            return Err(TimeError::DoubtfulCount);
+        }
+        Ok(number)
     }
 
     /// Converts a stored number to its scale and nanoseconds.
@@ -231,6 +256,8 @@ fn since_midnight(text: &str) -> Option<SignedDuration> {
 
 pub(crate) const MILLISECOND: u32 = 1_000_000;
 const MICROSECOND: u32 = 1000;
+/// The seconds since 1970 of the years 1971 to 9999.
+const PLAUSIBLE_SECONDS: Range<i128> = 31_536_000..253_402_300_800;
 const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
 
 #[cfg(test)]
@@ -279,6 +306,25 @@ mod tests {
             (TimeType::TimeOfDay(MILLISECOND), "00:00:01.5", Ok(1500)),
         ] {
             assert_eq!(kind.count(text, Some(&berlin)), expected, "{text}");
+        }
+    }
+
+    #[test]
+    fn a_timestamp_may_be_a_number_in_its_own_unit() {
+        for (text, expected) in [
+            ("1782907200000", Ok(1_782_907_200_000)),
+            ("-315619200000", Ok(-315_619_200_000)),
+            ("0", Ok(0)),
+            ("19700102", Ok(86_400_000)),
+            ("1782907200", Err(TimeError::DoubtfulCount)),
+            ("1782907200000000", Err(TimeError::DoubtfulCount)),
+            ("20260701120000", Err(TimeError::DoubtfulCount)),
+        ] {
+            assert_eq!(
+                MILLIS.count_or_number(text, Some(&TimeZone::UTC)),
+                expected,
+                "{text}"
+            );
         }
     }
 

@@ -137,7 +137,7 @@ impl Column {
                 .count(&iso_date(cell, args)?, None)?
                 .to_string(),
             FieldKind::Time(kind) => kind
-                .count(cell, zone)
+                .count_or_number(cell, zone)
                 .map_err(|error| time_error(cell, error))?
                 .to_string(),
             FieldKind::DateText => json!(iso_date(cell, args)?).to_string(),

@@ -336,3 +336,10 @@ fn an_empty_cell_is_left_out_if_the_format_has_no_empty_text() {
         assert_eq!(json.as_deref(), expected, "{format}");
     }
 }
+
+#[test]
+fn an_avro_timestamp_takes_the_number_that_consume_prints() {
+    let field_type = r#"{"type":"long","logicalType":"timestamp-millis"}"#;
+    let (json, _) = typed_cell(Language::Avro, field_type, "1782907200000");
+    assert_eq!(json.as_deref(), Some("1782907200000"));
+}
