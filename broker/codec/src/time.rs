@@ -4,7 +4,7 @@
 use jiff::SignedDuration;
 use jiff::civil::{Date, DateTime, Time};
 use jiff::fmt::temporal::{DateTimeParser, Pieces};
-use jiff::tz::{AmbiguousOffset, TimeZone};
+use jiff::tz::{AmbiguousOffset, Offset, TimeZone};
 use raftline_schemas::avro::LogicalType;
 use std::ops::Range;
 
@@ -34,6 +34,10 @@ pub enum TimeError {
     NoOffset,
     #[error("the zone's clocks skip or repeat this time, so it needs an offset")]
     Ambiguous,
+    #[error(
+        "the zone's abbreviation can mean several offsets. Replace it with an offset such as +01:00"
+    )]
+    Abbreviation,
     #[error("the seconds have more decimal places than the schema stores")]
     TooPrecise,
     #[error("the time is outside the range that the schema stores")]
@@ -56,6 +60,8 @@ pub(crate) enum Scale {
 struct WrittenTime {
     civil: DateTime,
     zone: Option<TimeZone>,
+    /// A name such as `CEST`, which has a meaning only within a known zone.
+    abbreviation: Option<String>,
 }
 
 impl TimeType {
@@ -212,37 +218,74 @@ impl WrittenTime {
         let (head, suffix) = text.split_at(end);
 
         let pieces = Pieces::parse(head).map_err(|_| TimeError::NotATimestamp)?;
+        let mut abbreviation = None;
         let zone = match (pieces.to_numeric_offset(), suffix.trim_start()) {
             (Some(offset), "") => Some(TimeZone::fixed(offset)),
             (Some(_), _) => return Err(TimeError::NotATimestamp),
             (None, "") => pieces
                 .to_time_zone()
                 .map_err(|_| TimeError::NotATimestamp)?,
-            (None, name) => Some(parse_zone(name).ok_or(TimeError::NotATimestamp)?),
+            (None, name) => match parse_zone(name) {
+                Some(zone) => Some(zone),
+                None if is_abbreviation(name) => {
+                    abbreviation = Some(name.to_owned());
+                    None
+                }
+                None => return Err(TimeError::NotATimestamp),
+            },
         };
 
         let time = pieces.time().unwrap_or(Time::midnight());
         Ok(Self {
             civil: pieces.date().to_datetime(time),
             zone,
+            abbreviation,
         })
     }
 
     /// Avoids jiff's `Timestamp`, which ends before 9999-12-31. Databases often hold that date for "never".
     fn since_epoch(&self, default_zone: Option<&TimeZone>) -> Result<SignedDuration, TimeError> {
-        let zone = self
-            .zone
-            .as_ref()
-            .or(default_zone)
-            .ok_or(TimeError::NoOffset)?;
-        let AmbiguousOffset::Unambiguous { offset } =
-            zone.to_ambiguous_timestamp(self.civil).offset()
-        else {
-            return Err(TimeError::Ambiguous);
+        let zone = self.zone.as_ref().or(default_zone);
+        let offset = match &self.abbreviation {
+            Some(name) => zone
+                .and_then(|zone| self.abbreviated_offset(name, zone))
+                .ok_or(TimeError::Abbreviation)?,
+            None => self.offset(zone.ok_or(TimeError::NoOffset)?)?,
         };
 
         Ok(self.civil.duration_since(EPOCH) - SignedDuration::from_secs(offset.seconds().into()))
     }
+
+    fn offset(&self, zone: &TimeZone) -> Result<Offset, TimeError> {
+        match zone.to_ambiguous_timestamp(self.civil).offset() {
+            AmbiguousOffset::Unambiguous { offset } => Ok(offset),
+            AmbiguousOffset::Gap { .. } | AmbiguousOffset::Fold { .. } => Err(TimeError::Ambiguous),
+        }
+    }
+
+    /// Returns the offset that the zone calls `name` at this time, unless it has none or two.
+    fn abbreviated_offset(&self, name: &str, zone: &TimeZone) -> Option<Offset> {
+        let has_name = |offset: Offset| {
+            offset
+                .to_timestamp(self.civil)
+                .is_ok_and(|time| zone.to_offset_info(time).abbreviation() == name)
+        };
+
+        match zone.to_ambiguous_timestamp(self.civil).offset() {
+            AmbiguousOffset::Unambiguous { offset } if has_name(offset) => Some(offset),
+            AmbiguousOffset::Fold { before, after } => match (has_name(before), has_name(after)) {
+                (true, false) => Some(before),
+                (false, true) => Some(after),
+                _ => None,
+            },
+            _ => None,
+        }
+    }
+}
+
+/// Returns true for a name such as `CET` or `CEST`, but not for `PM` or `BC`.
+fn is_abbreviation(name: &str) -> bool {
+    (3..=5).contains(&name.len()) && name.bytes().all(|byte| byte.is_ascii_uppercase())
 }
 
 fn since_midnight(text: &str) -> Option<SignedDuration> {
@@ -301,6 +344,14 @@ mod tests {
             (MILLIS, "2026-11-22 08:30:00+00", Ok(1_795_336_200_000)),
             (MILLIS, "2026-10-25 02:30:00", Err(TimeError::Ambiguous)),
             (MILLIS, "2026-03-29 02:30:00", Err(TimeError::Ambiguous)),
+            (MILLIS, "2026-07-01 14:00:00 CEST", Ok(1_782_907_200_000)),
+            (MILLIS, "2026-10-25 02:30:00 CEST", Ok(1_792_888_200_000)),
+            (MILLIS, "2026-10-25 02:30:00 CET", Ok(1_792_891_800_000)),
+            (
+                MILLIS,
+                "2026-07-01 14:00:00 CST",
+                Err(TimeError::Abbreviation),
+            ),
             (local, "2026-11-22 08:30:00", Ok(1_795_336_200_000)),
             (TimeType::Date, "1970-01-03 00:00:00", Ok(2)),
             (TimeType::TimeOfDay(MILLISECOND), "00:00:01.5", Ok(1500)),
@@ -333,7 +384,7 @@ mod tests {
         for (kind, text, expected) in [
             (MILLIS, "2026-11-22 08:30:00", TimeError::NoOffset),
             (MILLIS, "2026-11-22 08:30:00 PM", TimeError::NotATimestamp),
-            (MILLIS, "2026-11-22 08:30:00 CST", TimeError::NotATimestamp),
+            (MILLIS, "2026-11-22 08:30:00 CST", TimeError::Abbreviation),
             (
                 MILLIS,
                 "2026-11-22 08:30:00+00 BC",

@@ -79,6 +79,14 @@ fn a_database_export_is_read_with_every_kind_of_schema() {
             message.contains("line 2, column `at`") && message.contains("--time-zone"),
             "{message}"
         );
+
+        let abbreviated = b"id,at\n1,2026-07-01 12:00:00 CEST\n";
+        let message = broker.failure(&words(&produce), abbreviated.as_slice(), "invalid_input");
+        assert!(
+            message.contains("abbreviation") && message.contains("--time-zone"),
+            "{message}"
+        );
+
         run(&broker, &format!("{produce} --time-zone -05:00"), local);
 
         assert_eq!(decoded(&broker, name), [first.clone(), second, first]);

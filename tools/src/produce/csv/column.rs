@@ -205,6 +205,11 @@ fn time_error(cell: &str, error: TimeError) -> anyhow::Error {
         anyhow!(
             "`{cell:.80}` has no offset: add --time-zone with the file's zone, such as UTC or Europe/Berlin"
         )
+    } else if error == TimeError::Abbreviation {
+        anyhow!(
+            "`{cell:.80}` ends in a zone abbreviation, which can mean several offsets: set --time-zone to a zone that \
+             uses it at that time, such as Europe/Berlin for CEST"
+        )
     } else {
         anyhow!("cannot read `{cell:.80}`: {error}")
     }
