@@ -6,6 +6,7 @@ use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor};
 use raftline_schemas::avro::LogicalType;
 use raftline_schemas::avro::graph::{AvroGraph, Type, TypeId};
 use serde_json::Value;
+use std::collections::HashSet;
 
 /// A top-level field of a schema.
 #[derive(Clone, Debug)]
@@ -64,12 +65,27 @@ pub(crate) fn protobuf(message: &MessageDescriptor) -> Vec<Field> {
 pub(crate) fn json(root: &Value) -> Vec<Field> {
     let top = resolve(root, root);
     let parts = top["allOf"].as_array().into_iter().flatten().chain([top]);
-    let properties = parts.filter_map(|part| resolve(root, part)["properties"].as_object());
+    let parts: Vec<&Value> = parts.map(|part| resolve(root, part)).collect();
 
-    properties
+    let lists = parts.iter().filter_map(|part| part["required"].as_array());
+    let required: HashSet<&str> = lists.flatten().filter_map(Value::as_str).collect();
+
+    let mut fields = Vec::new();
+    for (name, schema) in parts
+        .iter()
+        .filter_map(|part| part["properties"].as_object())
         .flatten()
-        .map(|(name, schema)| json_field(root, name, resolve(root, schema)))
-        .collect()
+    {
+        let mut field = json_field(root, name, resolve(root, schema));
+
+        // A required property cannot be left out, and the schema's draft may not check formats.
+        if field.kind == Some(FieldKind::FormattedText) && required.contains(name.as_str()) {
+            field.kind = Some(FieldKind::Text);
+        }
+        fields.push(field);
+    }
+
+    fields
 }
 
 fn avro_kind(schema: &AvroGraph, id: TypeId) -> Option<FieldKind> {
