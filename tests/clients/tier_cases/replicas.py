@@ -58,7 +58,7 @@ def new_replica_and_witness() -> None:
             same(site.holders(COUNT - LOCAL_COUNT_MAX), set())
         site.lead_from(added)
         site.check(range(COUNT))
-        same(site.metric("raftline_bucket_requests_total", witness), 0)
+        same(site.metric('raftline_bucket_requests_total{operation="get"', witness), 0)
 
         # The witness commits the uploads, and the stopped replica falls behind the local start.
         site.kill(first)

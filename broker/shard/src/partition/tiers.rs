@@ -309,7 +309,8 @@ impl Partition {
                 state.confirmation = Some((offset, until));
                 state.unconfirmed_below = None;
 
-                self.retention.check_soon();
+                // The next periodic check may come after the confirmation has expired.
+                self.measure_local(context);
                 Ok(())
             }
         };
