@@ -2,7 +2,7 @@ use super::*;
 use crate::backup::testing::{CLUSTER, MemoryBucket, complete, image_with};
 use crate::backup::{PartitionBackup, TopicBackup};
 use crate::object::{ObjectBuilder, OpenTransactions, chunk_of, versioned};
-use raftline_proto::ids::{Offset, Term};
+use raftline_proto::ids::{Offset, PartitionIndex, Term, TopicId};
 use raftline_proto::manifest::{Manifest, ObjectId, ObjectKind, Revision};
 
 const FOLDER: Folder = Folder {
