@@ -4,7 +4,7 @@ use super::{BestLog, Cut, Restore};
 use crate::limits::RESTORE_BUFFERED_BATCHES_MAX;
 use crate::log_options;
 use bytes::Bytes;
-use raftline_proto::batch::{BatchHeader, marker};
+use raftline_proto::batch::{BatchHeader, foreign, marker};
 use raftline_proto::command::{Command, TrimReason};
 use raftline_proto::entry::{EntryBody, EntryInfo};
 use raftline_proto::ids::{EntryId, Index, NodeId, Offset, Position, ProducerId, Term};
@@ -127,6 +127,16 @@ impl<D: Disk> CutWriter<D> {
 
     /// Ends the log with the partition's state. Returns it with the number of transactions that were aborted.
     pub fn finish(mut self, now: Timestamp) -> io::Result<(BestLog, usize)> {
+        // Consumers pass a gap only on their way to a batch, so lost records at the end need an empty one.
+        let wanted = self.cut.local_offsets();
+        if self.next_offset.max(wanted.start) < wanted.end {
+            let term = self.last.term.max(Term(1));
+            let (batch, info) = foreign::filler();
+
+            self.advance_to(Offset(wanted.end.0 - 1), term)?;
+            self.push(term, EntryBody::Data(info), Some(batch));
+        }
+
         self.advance_to(self.cut.offsets.end, self.new_term)?;
         let aborted = if self.is_copy {
             0
