@@ -122,6 +122,13 @@ impl Backup {
             .partitions
             .get(folder.partition.0 as usize)
     }
+
+    /// Returns whether the backup has none of a partition's records from `offset` on.
+    #[must_use]
+    pub fn ends_before(&self, folder: Folder, offset: Offset) -> bool {
+        self.partition(folder)
+            .is_none_or(|partition| partition.cut.end <= offset)
+    }
 }
 
 impl BackupId {

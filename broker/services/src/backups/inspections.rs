@@ -53,24 +53,25 @@ impl Backups {
         Ok(report)
     }
 
-    /// Marks the last backup with a damaged object, if it needs that object. Later backups and inspections then check
-    /// the object. Returns whether the backup was marked.
+    /// Marks the last backup with a damaged object that it needs. Later backups and inspections then check that object.
+    /// Lasting corruption of a newer object is marked too, because the next backup could not find it by itself.
     pub(super) async fn mark_last_backup(
         &self,
         folder: Folder,
         loss: Loss,
-    ) -> Result<bool, BackupError> {
+        is_repaired: bool,
+    ) -> Result<(), BackupError> {
         let Destination {
             bucket, cluster, ..
         } = self.destination()?;
         let Some(last) = Catalog::read(&bucket, cluster).await?.backups().pop() else {
-            return Ok(false);
+            return Ok(());
         };
 
         let backup = catalog::load(&bucket, &last).await?;
-        let partition = backup.partition(folder);
-        if partition.is_none_or(|partition| partition.cut.end <= loss.offsets.start) {
-            return Ok(false);
+        let is_lasting = loss.is_corrupt && !is_repaired;
+        if !is_lasting && backup.ends_before(folder, loss.offsets.start) {
+            return Ok(());
         }
 
         let mut findings = Findings::default();
@@ -78,7 +79,7 @@ impl Backups {
         store_marks(&bucket, cluster, (last.id, last.time), &findings).await?;
 
         self.announce_marks().await;
-        Ok(true)
+        Ok(())
     }
 
     /// Fails unless this broker's bucket has the cluster's marker now.

@@ -166,14 +166,7 @@ impl Backups {
                 chunk,
                 is_corrupt: block.damage == Some(Damage::Corrupt),
             };
-            let is_marked = self.mark_last_backup(folder, loss.clone()).await;
-
-            // The next backup would find a missing object by itself, but not a corrupt one.
-            if matches!(is_marked, Ok(false)) && loss.is_corrupt && !object.repaired {
-                let backup = Box::pin(self.create_and_wait(Purpose::Routine));
-                let _ = timeout(REPAIR_WAIT, backup).await;
-                let _ = self.mark_last_backup(folder, loss).await;
-            }
+            let _ = self.mark_last_backup(folder, loss, object.repaired).await;
         }
     }
 

@@ -110,6 +110,13 @@ pub async fn inspect_all(
             Err(error) => (Findings::of_unreadable(listed.key(), error)?, None),
         };
 
+        // Only the last backup's marks can tell the next backup about corrupt objects that were uploaded in between.
+        if let Some(backup) = &previous
+            && backups.last() == Some(listed)
+        {
+            findings.add_corruption(&marked.after(backup));
+        }
+
         if findings != marked {
             catalog.replace_marks(bucket, listed, &findings).await?;
             report.has_changed_marks = true;
@@ -307,6 +314,18 @@ impl Findings {
         if self.unreadable.is_none() {
             self.unreadable.clone_from(&other.unreadable);
         }
+    }
+
+    /// Returns the losses that are newer than a backup.
+    fn after(&self, backup: &Backup) -> Self {
+        let mut newer = Self::default();
+        for (folder, losses) in &self.losses {
+            let mut losses = losses.clone();
+            losses.retain(|loss| backup.ends_before(*folder, loss.offsets.start));
+            newer.add_losses(*folder, losses);
+        }
+
+        newer
     }
 
     fn add_corruption(&mut self, other: &Self) {

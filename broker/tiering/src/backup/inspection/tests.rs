@@ -161,6 +161,41 @@ fn known_corruption_marks_every_backup_that_shares_the_object() {
 }
 
 #[test]
+fn corruption_after_the_last_backup_is_remembered_for_the_next() {
+    let mut history = History::of(1);
+    let first = history.catalog().backups().pop().unwrap();
+
+    let object = ObjectId {
+        revision: Revision {
+            term: Term(1),
+            number: 2,
+        },
+        ..history.manifest.rows[0].index.object
+    };
+    let loss = Loss {
+        offsets: Offset(10)..Offset(20),
+        chunk: chunk_of(object, 0, b"intact"),
+        is_corrupt: true,
+    };
+    let mut findings = Findings::default();
+    findings.add_losses(FOLDER, vec![loss]);
+
+    let marked = (first.id, first.time);
+    complete(catalog::store_marks(
+        &history.bucket,
+        CLUSTER,
+        marked,
+        &findings,
+    ))
+    .unwrap();
+    assert_eq!(history.damaged(), [1]);
+
+    history.back_up(2);
+    complete(history.bucket.put(&history.key(1), vec!["broken".into()])).unwrap();
+    assert_eq!(history.damaged(), [2]);
+}
+
+#[test]
 fn a_lookup_of_footers_stops_at_the_first_loss() {
     let history = History::of(4);
     complete(history.bucket.delete(&history.key(1))).unwrap();
