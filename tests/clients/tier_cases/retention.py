@@ -105,8 +105,11 @@ def paged_manifest() -> None:
 
     with proxied_site() as (site, proxy):
         site.create_tiered(segment_bytes=4096)
-        site.write(range(count), base_time=base_time)
-        site.wait_for_trim()
+
+        # Each wait has a time limit, which a busy machine would exceed for all these small objects at once.
+        for start in range(0, count, COUNT):
+            site.write(range(start, start + COUNT), base_time=base_time)
+            site.wait_for_trim()
         assert any(key.endswith(".page") for key in proxy.store.objects())
 
         site.restart_all()
