@@ -1,7 +1,15 @@
 """The behaviour that depends on the kind of store."""
 
 from link_cases.sites import eventually, same
-from object_stores import BUCKET, SECRET, Azurite, MinIO, ObjectStore, corrupted, successful
+from object_stores import (
+    BUCKET,
+    SECRET,
+    Azurite,
+    MinIO,
+    ObjectStore,
+    corrupted,
+    successful,
+)
 
 from .sites import COUNT, LOCAL_BYTES, TOPIC, TieredSite, record_objects
 
