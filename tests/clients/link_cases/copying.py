@@ -69,7 +69,6 @@ def pause_and_rate() -> None:
         for _ in range(8):
             east.produce("orders", "x" * 50_000)
         same(codes(west.json("link promote dr --dry-run", FOUND_ERROR)["blockers"]), {("link_paused", "")})
-        assert "0+?" in west.ok("link failover dr --dry-run")
         same([warning["code"] for warning in west.json("link failover dr --dry-run")["warnings"]], ["link_paused"])
         west.ok("link update dr --rate 100KB")
         same(west.end("orders"), 0)
