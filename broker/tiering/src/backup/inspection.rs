@@ -110,7 +110,7 @@ pub async fn inspect_all(
             Err(error) => (Findings::of_unreadable(listed.key(), error)?, None),
         };
 
-        // Only the last backup's marks can tell the next backup about corrupt objects that were uploaded in between.
+        // The last backup keeps the marks of newer corrupt objects, so that the next backup checks those objects.
         if let Some(backup) = &previous
             && backups.last() == Some(listed)
         {

@@ -220,8 +220,8 @@ impl Host<'_> {
         Ok(holdings)
     }
 
-    /// Returns whether the bucket has objects that this cluster's logs do not account for. Those of a deleted topic
-    /// cannot be told from those of a topic that the original created after the copy.
+    /// Returns whether the bucket has objects that this cluster's logs do not account for. A deleted topic's objects
+    /// count too, because they look like those of a topic that the original created after the copy.
     async fn has_unknown_uploads(&self) -> Result<bool, BackupError> {
         let Destination {
             bucket, cluster, ..
