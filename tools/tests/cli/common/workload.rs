@@ -10,7 +10,7 @@ use raftline_client::{
 use raftline_wait::{TEST_TIMEOUT, eventually};
 use serde_json::Value;
 use std::collections::BTreeSet;
-use std::process::Stdio;
+use std::process::{Output, Stdio};
 use std::time::Duration;
 
 /// The expected contents of the topic `t` and of the tables `etcd` and `redis`.
@@ -172,19 +172,33 @@ impl Workload {
     }
 
     /// Returns the lines that a command prints. Asserts that each was committed, and occurs once.
+    ///
+    /// A share consumer may repeat a line if it warns of that. Its acknowledgements fail when a partition's leadership
+    /// moves, as it may at any time after a broker has stopped or started.
     fn read(&self, command: &str) -> Items {
+        let output = self.output(command);
+        let warnings = String::from_utf8(output.stderr).unwrap();
+        let may_repeat = warnings.contains("some printed records may be delivered again");
+
         let mut items = Items::new();
-        for line in self.run(command).lines() {
+        for line in String::from_utf8(output.stdout).unwrap().lines() {
             assert!(
                 self.written.contains(line),
                 "`{command}` prints the uncommitted {line}"
             );
-            assert!(items.insert(line.to_owned()), "`{command}` repeats {line}");
+            assert!(
+                items.insert(line.to_owned()) || may_repeat,
+                "`{command}` repeats {line}: {warnings}"
+            );
         }
         items
     }
 
     fn run(&self, command: &str) -> String {
+        String::from_utf8(self.output(command).stdout).unwrap()
+    }
+
+    fn output(&self, command: &str) -> Output {
         let child = cli_command()
             .args(["--brokers", &self.brokers.join(","), "--timeout", "50"])
             .args(command.split(' '))
@@ -195,7 +209,7 @@ impl Workload {
 
         let output = output_in_time(command, child.unwrap());
         assert!(output.status.success(), "{command}: {output:?}");
-        String::from_utf8(output.stdout).unwrap()
+        output
     }
 
     /// Runs `work` with a new client, because a restored cluster has a new id.
