@@ -16,7 +16,6 @@ pub use file::LiveCorruption;
 use parking_lot::Mutex;
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use tree::{Node, Survival, Tree};
 
@@ -231,12 +230,13 @@ impl SimDisk {
             shared.open += 1;
         }
 
+        let failures_at_open = bytes.lock().failures;
         Arc::new(SimFile {
             path: path.to_path_buf(),
             bytes,
             shared: Arc::clone(&self.shared),
             held: self.held.clone(),
-            sync_failed: AtomicBool::new(false),
+            failures_at_open,
         })
     }
 
@@ -337,7 +337,8 @@ pub struct SimFile {
     bytes: Arc<Mutex<FileBytes>>,
     shared: Arc<Mutex<Shared>>,
     held: BytesInMemory,
-    sync_failed: AtomicBool,
+    /// The file's failed fsyncs when it was opened. As on Linux, a later failure is reported to every open file.
+    failures_at_open: u64,
 }
 
 impl Drop for SimFile {
@@ -447,13 +448,12 @@ impl DiskFile for SimFile {
         let mut shared = self.shared.lock();
         shared.counters.file_syncs += 1;
 
-        if self.sync_failed.load(Ordering::Relaxed) {
+        if bytes.failures > self.failures_at_open {
             return Err(self.error(io::ErrorKind::Other, "an earlier sync of this file failed"));
         }
 
         if shared.syncs_to_fail > 0 {
             shared.syncs_to_fail -= 1;
-            self.sync_failed.store(true, Ordering::Relaxed);
             bytes.forget_unsynced();
             return Err(self.error(io::ErrorKind::Other, "the sync failed"));
         }

@@ -35,6 +35,8 @@ pub(super) struct FileBytes {
     durable: Arc<Vec<u8>>,
     /// The sectors written since the last fsync, each with its intermediate versions.
     unsynced: BTreeMap<u64, Vec<Vec<u8>>>,
+    /// The number of fsyncs that have failed.
+    pub(super) failures: u64,
 }
 
 impl FileBytes {
@@ -94,6 +96,7 @@ impl FileBytes {
     /// Marks all sectors as clean without writing them, as a failed fsync does.
     pub(super) fn forget_unsynced(&mut self) {
         self.unsynced.clear();
+        self.failures += 1;
     }
 
     pub(super) fn damage(&mut self, at: u64, bytes: &[u8]) -> io::Result<()> {
@@ -147,7 +150,7 @@ impl FileBytes {
         Self {
             live: Arc::clone(&self.durable),
             durable: Arc::clone(&self.durable),
-            unsynced: BTreeMap::new(),
+            ..Self::default()
         }
     }
 
@@ -184,7 +187,7 @@ impl FileBytes {
         Self {
             live: Arc::clone(&content),
             durable: content,
-            unsynced: BTreeMap::new(),
+            ..Self::default()
         }
     }
 }
