@@ -28,16 +28,22 @@ impl<D: Disk> Log<D> {
     /// Returns a ticket: the list of fsyncs that make all written entries durable. Returns `None` if they already are.
     /// Several tickets may be in flight.
     pub fn begin_sync(&mut self) -> Option<SyncTicket<D>> {
+        self.begin_sync_after(None)
+    }
+
+    /// Returns a ticket like [`Log::begin_sync`], while the journal may still be fsyncing the log up to `journaled`. The
+    /// journal then needs only the later appends. If it takes them, confirm this ticket only after the earlier one.
+    pub fn begin_sync_after(&mut self, journaled: Option<SyncPoint>) -> Option<SyncTicket<D>> {
         let through = self.end_position();
         let evictable = self.evictable();
-        let is_one_append = self.journal_bytes().is_some();
+        let is_one_append = self.journal_bytes(journaled).is_some();
         let durability = &mut self.durability;
         if durability.files.is_empty() && durability.dirs.is_empty() && self.pending_start.is_none()
         {
             return None;
         }
 
-        durability.note_ticket(through);
+        let bytes = durability.note_ticket(through);
         let mut files = SmallVec::new();
         for (file, _) in &durability.files {
             files.push(Arc::clone(file));
@@ -64,6 +70,7 @@ impl<D: Disk> Log<D> {
 
         Some(SyncTicket {
             redo: durability.redo.take().filter(|_| is_one_append),
+            bytes,
             files,
             tail: self.tail.clone(),
             evictable,
@@ -77,13 +84,15 @@ impl<D: Disk> Log<D> {
     }
 
     /// Returns the size of the journal record that could replace the log's next fsync, or `None` if no record can.
+    /// `journaled` is as in [`Log::begin_sync_after`].
     #[must_use]
-    pub fn journal_bytes(&self) -> Option<u64> {
+    pub fn journal_bytes(&self, journaled: Option<SyncPoint>) -> Option<u64> {
         let durability = &self.durability;
         let redo = durability.redo.get()?;
 
-        // The redo bytes must start at the confirmed position, because the previous ticket may have been dropped.
-        let covers_unsynced = redo.base_position + redo.at == durability.through
+        // The redo bytes start where the previous ticket ended, but that ticket may have been dropped.
+        let covered = journaled.map_or(durability.through, |point| point.position);
+        let covers_unsynced = redo.base_position + redo.at == covered
             && redo.base_position + redo.end == self.end_position();
         let is_one_append = durability.files.len() == 1
             && durability.dirs.is_empty()
@@ -158,12 +167,13 @@ impl<D: Disk> Log<D> {
 
 impl<D: Disk> Durability<D> {
     /// Records that an fsync through the position `through` was requested, and updates the mean number of bytes per
-    /// fsync.
-    fn note_ticket(&mut self, through: Position) {
+    /// fsync. Returns the bytes written since the previous request.
+    fn note_ticket(&mut self, through: Position) -> u64 {
         let bytes = through.since(self.ticketed);
         self.ticketed = through;
         self.tickets += 1;
         self.sync_bytes_mean = self.sync_bytes_mean - self.sync_bytes_mean / 8 + bytes / 8;
+        bytes
     }
 
     /// Returns whether the appends since the last requested fsync are small enough for the shared journal, if they end

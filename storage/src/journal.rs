@@ -8,7 +8,7 @@
 //! A record names a file and an offset, and the bytes there never change. The order of records is therefore irrelevant,
 //! and replaying one twice is harmless as long as the file is the same. See [`SharedJournal::release`].
 //!
-//! Reading order: this file, `appends`, `jobs`, `lap_writer`, `layout`, `replay`, `overlay`, `residue`.
+//! Reading order: this file, `appends`, `writes`, `jobs`, `lap_writer`, `layout`, `replay`, `overlay`, `residue`.
 
 mod appends;
 mod jobs;
@@ -17,6 +17,7 @@ mod layout;
 mod overlay;
 mod replay;
 mod residue;
+mod writes;
 
 pub(crate) use appends::{Appends, PendingAppends};
 pub use jobs::{JournalJob, JournalJobDone, JournalWrite};
@@ -42,6 +43,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
+use writes::RunningWrites;
 
 /// The most bytes that a log may append between two fsyncs and still use the shared journal. A log that appends more
 /// fsyncs its own file. In measurements, an extra fsync costs as much as writing this many bytes a second time to the
@@ -128,6 +130,9 @@ pub struct SharedJournal<D: Disk> {
     /// written after that range, because replay would take the range for corruption or for the journal's end.
     has_hole: Arc<AtomicBool>,
     growth: Growth,
+    writes: RunningWrites<D::File>,
+    /// The number of logs that a round needs in order to create the journal or start a lap.
+    round_logs_min: usize,
 }
 
 /// The progress of replacing the journal file with one whose halves have the given size.
@@ -304,6 +309,8 @@ impl<D: Disk> SharedJournal<D> {
             halves: Vec::new(),
             has_hole: Arc::default(),
             growth: Growth::NotNeeded,
+            writes: RunningWrites::new(None),
+            round_logs_min: ROUND_LOGS_MIN,
         };
 
         if let Some((file, headers)) = renewed {
@@ -313,6 +320,7 @@ impl<D: Disk> SharedJournal<D> {
     }
 
     fn begin(&mut self, file: Arc<D::File>, headers: [HalfHeader; 2], residue: Residue) {
+        self.writes = RunningWrites::new(Some(Arc::clone(&file)));
         self.file = JournalFile::Open(file);
         self.halves = headers
             .map(|header| JournalHalf::new(header, &self.limits, residue))
@@ -357,9 +365,20 @@ impl<D: Disk> SharedJournal<D> {
         }
     }
 
+    /// Sets whether the caller starts writes while earlier ones are running. The journal then serves a single log too,
+    /// because the fsyncs of a segment cannot overlap.
+    pub const fn set_overlapping(&mut self, is_overlapping: bool) {
+        self.round_logs_min = if is_overlapping { 1 } else { ROUND_LOGS_MIN };
+    }
+
+    /// Returns whether the running writes allow another one now.
+    pub fn prepare_write(&mut self) -> bool {
+        self.writes.prepare(&self.disk, &self.dir)
+    }
+
     /// Replaces the pending fsyncs of several logs with one journal write, for the logs that appended only a little.
-    /// Their fsync jobs (tickets) then have nothing left to do, and complete with the journal write. Only one such
-    /// batch may be in flight.
+    /// Their fsync jobs (tickets) then have nothing left to do, and complete with the journal write. If several
+    /// writes are in flight, confirm their tickets in the order in which the writes began.
     ///
     /// If the journal file does not exist, schedules its creation if this batch would have benefited and `may_create`
     /// allows it.
@@ -369,23 +388,27 @@ impl<D: Disk> SharedJournal<D> {
         tickets: impl ExactSizeIterator<Item = &'t mut SyncTicket<D>>,
         may_create: impl FnOnce() -> bool,
     ) -> Option<JournalWrite<D>> {
+        // This comes first, because a failure of the previous write is known only once that write has ended.
+        if !self.prepare_write() {
+            return None;
+        }
         if self.has_hole.swap(false, Ordering::Relaxed) {
             self.end_lap();
         }
 
-        let JournalFile::Open(file) = &self.file else {
+        if !matches!(self.file, JournalFile::Open(_)) {
             if matches!(self.file, JournalFile::Absent)
-                && tickets.len() >= ROUND_LOGS_MIN
+                && tickets.len() >= self.round_logs_min
                 && may_create()
             {
                 self.file = JournalFile::Wanted;
             }
             return None;
-        };
+        }
 
         let mut small_tickets = SmallVec::<[_; 16]>::with_capacity(tickets.len());
         small_tickets.extend(tickets.filter(|ticket| ticket.redo.is_some()));
-        if small_tickets.len() >= ROUND_LOGS_MIN {
+        if small_tickets.len() >= self.round_logs_min {
             // Also mark the tickets that will not fit. Otherwise their logs would start zero-filling just when the disk
             // is behind with a checkpoint.
             for ticket in small_tickets.iter_mut() {
@@ -397,7 +420,7 @@ impl<D: Disk> SharedJournal<D> {
         // journaled bytes.
         let nth = self.next_half()?;
         let half = &mut self.halves[nth];
-        if !half.is_open() && small_tickets.len() < ROUND_LOGS_MIN {
+        if !half.is_open() && small_tickets.len() < self.round_logs_min {
             return None;
         }
 
@@ -428,7 +451,7 @@ impl<D: Disk> SharedJournal<D> {
         }
 
         (!records.is_empty()).then(|| JournalWrite {
-            file: Arc::clone(file),
+            turn: self.writes.begin(nth, at),
             writer: Arc::clone(&half.writer),
             at,
             records,
@@ -521,7 +544,8 @@ impl<D: Disk> SharedJournal<D> {
     }
 
     /// Returns the journal's next job for another thread. The job creates the journal file, fsyncs the segments that a
-    /// full half covers (a checkpoint), or erases void records. Call this only while no batch of fsyncs is running.
+    /// full half covers (a checkpoint), or erases void records. Run it only after the journal writes that are
+    /// in flight now.
     pub fn next_job(&mut self) -> Option<JournalJob<D>> {
         let bytes = if matches!(self.file, JournalFile::Wanted) {
             self.file = JournalFile::Creating;

@@ -18,6 +18,8 @@ pub struct SyncTicket<D: Disk> {
     pub(crate) tail: Option<Arc<LogTail<D::File>>>,
     pub(crate) dirs: Option<Box<UnsyncedDirs<D>>>,
     pub(crate) through: SyncPoint,
+    /// The bytes that the log has written since its previous ticket.
+    pub(crate) bytes: u64,
     /// A copy of the written bytes, if they are one small append to one file. The shared journal can then make them
     /// durable in place of this fsync.
     pub(crate) redo: Option<Appends>,
@@ -87,6 +89,18 @@ impl<D: Disk> SyncTicket<D> {
     #[must_use]
     pub fn dirs(&self) -> &[PathBuf] {
         self.dirs.as_ref().map_or(&[], |dirs| &dirs.paths)
+    }
+
+    /// Returns the bytes that the log has written since its previous ticket.
+    #[must_use]
+    pub const fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// Returns whether a journal write has replaced the ticket's fsyncs.
+    #[must_use]
+    pub fn is_journaled(&self) -> bool {
+        self.files.is_empty() && self.dirs.is_none()
     }
 
     /// Returns the value to pass to [`crate::Log::durable_through`] on success.

@@ -4,6 +4,7 @@ mod catch_up;
 pub mod leader_broadcast;
 pub(crate) mod leader_change_log;
 pub(crate) mod leaderships;
+pub(crate) mod overlap;
 pub(crate) mod reports;
 pub mod window;
 
@@ -20,6 +21,7 @@ use crate::telemetry::metrics::EngineMetrics;
 use crate::view::leader_change_log::LeaderChangeLog;
 pub use crate::view::leaderships::GroupLeader;
 use crate::view::leaderships::Leaderships;
+use crate::view::overlap::SyncOverlap;
 use crate::view::reports::Reports;
 use crate::view::window::ProduceWindow;
 use arc_swap::ArcSwap;
@@ -75,6 +77,8 @@ pub struct NodeView {
     pub counts: EngineMetrics,
     /// The limit on produced bytes that wait for a majority. It shrinks while fsyncs are slow.
     pub window: Arc<ProduceWindow>,
+    /// Decides when sync rounds may overlap.
+    pub(crate) overlap: Mutex<SyncOverlap>,
     /// The counters of dropped peer messages.
     pub drops: Drops,
     /// The queue of commands that this broker's partitions need to send to the controller.
@@ -139,6 +143,7 @@ impl Default for NodeView {
             alarms: RwLock::default(),
             counts: EngineMetrics::default(),
             window: Arc::default(),
+            overlap: Mutex::default(),
             drops: Drops::default(),
             reports: Reports::default(),
             copy_checks: Reports::default(),

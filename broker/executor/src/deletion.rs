@@ -63,6 +63,11 @@ impl Deletions {
         }
     }
 
+    /// Returns whether a deletion waits for the next batch of fsyncs.
+    pub(crate) fn has_unrecorded(&self) -> bool {
+        !self.unrecorded.is_empty()
+    }
+
     /// Records that a batch of fsyncs is starting, which will make all replica deletions so far durable.
     pub(crate) fn round_begun(&mut self) {
         self.syncing.append(&mut self.unrecorded);

@@ -4,6 +4,7 @@ use std::io;
 use std::sync::Arc;
 
 use raftline_proto::ids::{GroupId, Index, NodeId, Offset, Term};
+use raftline_proto::time::Monotonic;
 use raftline_raft::types::Role;
 use raftline_shard::image::MetadataImage;
 use raftline_shard::types::{
@@ -41,8 +42,14 @@ pub trait Environment<D: Disk> {
     }
 
     /// Runs a batch of fsyncs on other threads, with [`SyncRound::run`] or as parallel parts, and passes the result to
-    /// [`super::Executor::sync_done`]. At most one batch runs at a time.
+    /// [`super::Executor::sync_done`]. Unless [`Environment::next_overlap`] allows more, one batch runs at a time.
     fn start_sync(&mut self, round: SyncRound<D>);
+
+    /// Returns the time from which a batch of fsyncs may start beside the running ones, or `None` if batches must not
+    /// overlap on this disk.
+    fn next_overlap(&self) -> Option<Monotonic> {
+        None
+    }
 
     /// Returns true if the shared write-ahead journal may be created. Older Raftline versions ignore the journal and
     /// would lose its entries, so it is allowed only once they can no longer start on this data directory.

@@ -160,19 +160,22 @@ impl<D: Disk> FileWork<D> {
 }
 
 /// The scheduling state of a shard's [`FileWork`].
-pub(crate) struct FileQueue {
-    /// True while a [`FileWork`] is running.
+pub(crate) struct FileQueue<D: Disk> {
+    /// True while a [`FileWork`] is waiting or running.
     is_busy: bool,
+    /// The work that waits for the sync rounds below the given number to end.
+    waiting: Option<(Box<FileWork<D>>, u64)>,
     /// The logs that may have a sealed segment whose footer (its index and summary) is not written yet.
     footers_due: BTreeSet<GroupId>,
     footer_from_bytes: u64,
     pub(crate) time_scans: TimeScans,
 }
 
-impl FileQueue {
+impl<D: Disk> FileQueue<D> {
     pub(crate) const fn new() -> Self {
         Self {
             is_busy: false,
+            waiting: None,
             footers_due: BTreeSet::new(),
             footer_from_bytes: limits::FOOTER_FROM_BYTES,
             time_scans: TimeScans::new(),
@@ -187,7 +190,7 @@ impl FileQueue {
         }
     }
 
-    fn next_footer<D: Disk>(
+    fn next_footer(
         &mut self,
         logs: &mut OpenLogs<D>,
         state: &StateFile<D>,
@@ -218,19 +221,26 @@ impl<D: Disk> Executor<D> {
         self
     }
 
-    /// Starts the next background file operations, and hands obsolete files to the thread that deletes them. Call this
-    /// only while no fsyncs are running: the operations may rename a directory that a running fsync still has to find
-    /// by its old name.
+    /// Starts the next background file operations, and hands obsolete files to the thread that deletes them.
+    ///
+    /// The operations first wait for the sync rounds that are running now. They may rename a directory that such a round
+    /// still has to find by its old name, or reuse the journal space to which it writes.
     pub(crate) fn start_file_work(
         &mut self,
         outside: &mut impl Environment<D>,
         answers: &mut Vec<Event<Payload>>,
     ) {
         if let Some(work) = self.next_file_work() {
-            match outside.work_on_files(work) {
-                Some(work) => self.files_done(work.run(), outside, answers),
-                None => self.file_queue.is_busy = true,
-            }
+            self.file_queue.is_busy = true;
+            self.file_queue.waiting = Some((Box::new(work), self.rounds.running.next_number()));
+        }
+
+        let running = &self.rounds.running;
+        let waiting = &mut self.file_queue.waiting;
+        if let Some((work, _)) = waiting.take_if(|(_, number)| running.have_ended_below(*number))
+            && let Some(work) = outside.work_on_files(*work)
+        {
+            self.files_done(work.run(), outside, answers);
         }
 
         for trash in self.garbage.take_trash() {

@@ -7,7 +7,7 @@
 //! 2. [`Executor::perform`] performs the turn's effects. Appends are buffered. A group's buffer is written, with one
 //!    write, before any effect that reads, replaces or acknowledges it: `Replicate`, `Read`, `Truncate` or `Send`.
 //! 3. [`Executor::end_turn`] writes the remaining buffers, continues opening logs, and starts a sync round if none is
-//!    in flight. Rounds need no timer: the writes made during one round form the next.
+//!    in flight: the writes made during one round form the next. On a slow disk, rounds may also overlap.
 //! 4. Steps 2 and 3 return answers: events that the next turn must receive *before* all others.
 //!
 //! No write is reported as durable before its round has returned through [`Executor::sync_done`]. The durable floors
@@ -48,6 +48,7 @@ mod repair;
 mod replica_reads;
 pub mod resharding;
 pub mod restore;
+mod running_rounds;
 pub mod salvage;
 pub mod shard_dirs;
 pub mod share_batches;
@@ -79,6 +80,7 @@ pub use open_logs::Names;
 use open_logs::OpenLogs;
 use repair::Repairs;
 use replica_reads::{OffsetSearch, Replicate};
+pub use running_rounds::SyncWait;
 use shipping::Shipments;
 pub use shipping::ShippingThresholds;
 pub use shortages::MissingResources;
@@ -104,7 +106,7 @@ pub struct Executor<D: Disk> {
     logs: OpenLogs<D>,
     state: StateFile<D>,
     journal: SharedJournal<D>,
-    rounds: SyncRounds,
+    rounds: SyncRounds<D>,
     space_wait: SpaceWait,
     shortages: Shortages<D>,
 
@@ -119,7 +121,7 @@ pub struct Executor<D: Disk> {
     deletions: Deletions,
 
     // Background work on files.
-    file_queue: FileQueue,
+    file_queue: FileQueue<D>,
     compactions: Compactions<D>,
     shipments: Shipments<D>,
     garbage: Garbage<D>,
@@ -215,7 +217,7 @@ impl<D: Disk> Executor<D> {
     }
 
     /// Ends one iteration of the event loop: writes the buffered entries, continues opening logs, removes deleted
-    /// files, and starts a batch of fsyncs unless one is running.
+    /// files, and starts a batch of fsyncs if the running ones allow it.
     pub fn end_turn(
         &mut self,
         now: Now,
@@ -240,22 +242,11 @@ impl<D: Disk> Executor<D> {
         self.replay_some(now.monotonic, outside, answers);
         self.begin_compaction(outside, answers);
 
-        if self.rounds.is_idle() {
+        if std::mem::take(&mut self.rounds.has_ended) || self.rounds.is_idle() {
             self.start_file_work(outside, answers);
         }
         self.rounds.end_turn(now.monotonic);
-
-        if self.rounds.is_idle()
-            && let Some(round) = self.begin_round(
-                now.monotonic,
-                self.rounds.lazy_due(now.monotonic),
-                self.journal.space(),
-                outside,
-            )
-        {
-            self.rounds.start();
-            outside.start_sync(round);
-        }
+        self.start_rounds(now.monotonic, outside);
 
         if self.shortages.missing.descriptors {
             self.journal.end_lap();
@@ -341,7 +332,12 @@ impl<D: Disk> Executor<D> {
             return None;
         }
 
+        let next_round = match self.rounds.wait {
+            SyncWait::Until(at) if self.logs.unsynced.has_dirty() => Some(at),
+            SyncWait::Nothing | SyncWait::Until(_) | SyncWait::Completion => None,
+        };
         let deadlines = [
+            next_round,
             self.rounds.deadline(),
             self.logs.idle.deadline(),
             self.openings.deadline(),
@@ -383,6 +379,12 @@ impl<D: Disk> Executor<D> {
         self.rounds.is_in_flight()
     }
 
+    /// Returns what a write must wait for until its fsync can start, as of the end of the last turn.
+    #[must_use]
+    pub const fn sync_wait(&self) -> SyncWait {
+        self.rounds.wait
+    }
+
     /// Writes and fsyncs everything on the calling thread, including the record of how far each log is durable. This is
     /// the last step of a graceful shutdown, and no batch of fsyncs may be running.
     ///
@@ -403,11 +405,12 @@ impl<D: Disk> Executor<D> {
 
         // The second round persists the floors that the first round raised.
         for _ in 0..2 {
-            let Some(round) = self.begin_round(Monotonic::ZERO, LazyWrites::Flush, None, outside)
+            let Some(mut round) =
+                self.begin_round(Monotonic::ZERO, LazyWrites::Flush, None, outside)
             else {
                 break;
             };
-            self.rounds.start();
+            self.rounds.running.start(&mut round);
             let result = round.run();
             self.sync_done(round, &result, outside, &mut Vec::new());
             result?;

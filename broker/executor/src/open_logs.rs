@@ -20,7 +20,7 @@ use raftline_storage::{AppendError, Disk, Log, is_out_of_descriptors};
 use super::idle_logs::IdleTracker;
 use super::lazy_writes::LazyWritePolicy;
 use super::shortages::Shortages;
-use super::sync_queue::SyncQueue;
+use super::sync_queue::{RunningSync, SyncQueue};
 use super::{Environment, Executor};
 use crate::payload::Payload;
 
@@ -52,6 +52,7 @@ pub(crate) struct OpenLog<D: Disk> {
     pub(crate) is_dirty: bool,
     /// True while the log waits for space in the journal.
     pub(crate) is_postponed: bool,
+    pub(crate) running_sync: Option<RunningSync>,
     /// The place of the log's latest claim in `SpaceWait::claims`. It is outdated if that claim names another group.
     pub(crate) claim: usize,
     /// True after an append failed in this iteration of the event loop. Later appends in the same iteration would leave
@@ -95,6 +96,7 @@ impl<D: Disk> OpenLogs<D> {
             unwritten: false,
             is_dirty: false,
             is_postponed: false,
+            running_sync: None,
             claim: 0,
             refused: false,
             full: false,

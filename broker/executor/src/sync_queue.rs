@@ -7,11 +7,19 @@ use std::time::Duration;
 
 use raftline_proto::ids::GroupId;
 use raftline_proto::time::Monotonic;
-use raftline_storage::{Disk, JournalSpace, SyncTicket};
+use raftline_storage::{Disk, JournalSpace, SyncPoint, SyncTicket};
 
 use super::Environment;
 use super::open_logs::{OpenLog, OpenLogs};
 use crate::limits;
+
+/// A log's latest fsync, while that does not count as durable yet.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct RunningSync {
+    pub(crate) through: SyncPoint,
+    /// Whether it is an fsync of the journal, and not of the log's own files.
+    is_journaled: bool,
+}
 
 /// The logs with writes for which no fsync has been started. The flags in [`OpenLog`] are authoritative: the lists may
 /// also name logs that have been closed since.
@@ -50,6 +58,10 @@ impl SyncQueue {
         self.dirty.len() + self.postponed.len()
     }
 
+    pub(crate) fn has_dirty(&self) -> bool {
+        !self.dirty.is_empty()
+    }
+
     pub(crate) fn waits_for_journal(&self) -> bool {
         self.postponed_until.is_some()
     }
@@ -64,7 +76,8 @@ impl SyncQueue {
 
 impl<D: Disk> OpenLogs<D> {
     /// Collects the fsyncs that each log with unsynced writes needs, and starts any disk space preallocation that those
-    /// logs request. May postpone the small appends that exceed the journal's `space`.
+    /// logs request. May postpone the small appends that exceed the journal's `space`. A log whose own files are being
+    /// fsynced stays in the queue.
     pub(crate) fn begin_sync(
         &mut self,
         now: Monotonic,
@@ -81,15 +94,21 @@ impl<D: Disk> OpenLogs<D> {
         space = space.filter(|_| !queue.has_timed_out && queue.len() >= queue.wait_from_logs);
 
         let mut logs = Vec::with_capacity(queue.dirty.len());
+        let mut busy = Vec::new();
         for group in queue.dirty.drain(..) {
             let Some(open) = self.groups.get_mut(&group).filter(|open| open.is_dirty) else {
                 continue;
             };
-            open.is_dirty = false;
+            if open.running_sync.is_some_and(|sync| !sync.is_journaled) {
+                busy.push(group);
+                continue;
+            }
 
+            open.is_dirty = false;
+            let journaled = open.running_sync.map(|sync| sync.through);
             if space
                 .as_mut()
-                .is_some_and(|space| !claim_space(space, open))
+                .is_some_and(|space| !claim_space(space, open, journaled))
             {
                 queue.postponed_until.get_or_insert(now + queue.wait_max);
                 if !std::mem::replace(&mut open.is_postponed, true) {
@@ -98,7 +117,7 @@ impl<D: Disk> OpenLogs<D> {
                 continue;
             }
 
-            if let Some(ticket) = open.log.begin_sync() {
+            if let Some(ticket) = open.log.begin_sync_after(journaled) {
                 logs.push((group, ticket));
             }
 
@@ -111,7 +130,20 @@ impl<D: Disk> OpenLogs<D> {
             }
         }
 
+        queue.dirty.append(&mut busy);
         logs
+    }
+
+    /// Records the fsyncs that are about to start, once the journal has taken its share of them.
+    pub(crate) fn note_tickets(&mut self, tickets: &[(GroupId, SyncTicket<D>)]) {
+        for (group, ticket) in tickets {
+            if let Some(open) = self.groups.get_mut(group) {
+                open.running_sync = Some(RunningSync {
+                    through: ticket.through(),
+                    is_journaled: ticket.is_journaled(),
+                });
+            }
+        }
     }
 
     /// Puts the postponed logs at the front of the next round, so that other logs cannot starve them.
@@ -130,8 +162,12 @@ impl<D: Disk> OpenLogs<D> {
 
 /// Subtracts the log's journal record, if it has one, from `space`. Returns false if the log must wait for the next
 /// lap. The metadata log never waits, because the whole cluster depends on it.
-fn claim_space<D: Disk>(space: &mut JournalSpace, open: &OpenLog<D>) -> bool {
-    let bytes = open.log.journal_bytes().unwrap_or(0);
+fn claim_space<D: Disk>(
+    space: &mut JournalSpace,
+    open: &OpenLog<D>,
+    journaled: Option<SyncPoint>,
+) -> bool {
+    let bytes = open.log.journal_bytes(journaled).unwrap_or(0);
     if bytes <= space.free_bytes {
         space.free_bytes -= bytes;
         return true;

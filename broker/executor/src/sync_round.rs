@@ -1,4 +1,4 @@
-//! Sync rounds. A round is a batch of fsyncs that makes all of a shard's writes since the previous round durable.
+//! Sync rounds. A round is a batch of fsyncs that makes a shard's writes since the previous round durable.
 
 use std::io;
 use std::sync::Arc;
@@ -12,19 +12,68 @@ use raftline_storage::{
     is_out_of_descriptors,
 };
 
+use super::running_rounds::{RunningRounds, SyncWait};
 use super::{Environment, Executor};
 use crate::limits;
 use crate::payload::Payload;
 
-/// One batch of fsyncs, which covers all of a shard's recent writes. Pass its result to [`super::Executor::sync_done`].
+/// One batch of fsyncs, which covers a shard's recent writes. Pass its result to [`super::Executor::sync_done`].
 pub struct SyncRound<D: Disk> {
     pub(crate) disk: D,
     pub(crate) logs: Vec<(GroupId, SyncTicket<D>)>,
     pub(crate) state: Option<StateTicket<D>>,
     journal: Option<Arc<JournalWrite<D>>>,
+    pub(crate) number: u64,
+    pub(crate) is_exclusive: bool,
 }
 
 impl<D: Disk> SyncRound<D> {
+    /// Returns the round's number. A shard numbers its rounds in the order in which they start.
+    #[must_use]
+    pub const fn number(&self) -> u64 {
+        self.number
+    }
+
+    /// Returns whether the shard starts no other round until this one has ended.
+    #[must_use]
+    pub const fn is_exclusive(&self) -> bool {
+        self.is_exclusive
+    }
+
+    /// Returns the size of the entries that the round makes durable.
+    #[must_use]
+    pub fn bytes(&self) -> u64 {
+        self.logs.iter().map(|(_, ticket)| ticket.bytes()).sum()
+    }
+
+    /// Performs the round's journal write ahead of its fsync. A simulation uses this to let time pass between the two.
+    pub fn write_journal(&self) {
+        if let Some(write) = &self.journal {
+            write.write();
+        }
+    }
+
+    /// Moves the journal write into a round of its own, if the round also fsyncs other files. Small appends then do not
+    /// wait for large ones.
+    fn split_off_journal(&mut self) -> Option<Self> {
+        if self.files() == 1 {
+            return None;
+        }
+
+        let journal = self.journal.take()?;
+        let logs = self
+            .logs
+            .extract_if(.., |(_, ticket)| ticket.is_journaled());
+        Some(Self {
+            disk: self.disk.clone(),
+            logs: logs.collect(),
+            state: None,
+            journal: Some(journal),
+            number: 0,
+            is_exclusive: false,
+        })
+    }
+
     /// Returns the number of files in this batch of fsyncs. That counts the write-ahead journal, the file of Raft terms
     /// and votes, and each log whose writes are not in the journal.
     #[must_use]
@@ -83,18 +132,15 @@ impl<D: Disk> SyncRound<D> {
     }
 }
 
-/// The state of a shard's batches of fsyncs, of which at most one runs at a time.
-pub(crate) struct SyncRounds {
-    sync: SyncState,
+/// The state of a shard's batches of fsyncs.
+pub(crate) struct SyncRounds<D: Disk> {
+    pub(crate) running: RunningRounds<D>,
+    pub(crate) wait: SyncWait,
+    /// Whether a round has ended since the end of the previous turn.
+    pub(crate) has_ended: bool,
+    /// Whether an fsync has failed, after which the shard performs no more I/O.
+    has_failed: bool,
     lazy: LazyState,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum SyncState {
-    Idle,
-    InFlight,
-    /// An fsync has failed, so the shard performs no more I/O.
-    Failed,
 }
 
 /// Whether the saved Raft state is behind on values that are written lazily: each log's fsynced position and known
@@ -108,33 +154,32 @@ enum LazyState {
     ChangedSince(Monotonic),
 }
 
-impl SyncRounds {
+impl<D: Disk> SyncRounds<D> {
     pub(crate) const fn new() -> Self {
         Self {
-            sync: SyncState::Idle,
+            running: RunningRounds::new(),
+            wait: SyncWait::Nothing,
+            has_ended: false,
+            has_failed: false,
             lazy: LazyState::Clean,
         }
     }
 
     pub(crate) fn is_idle(&self) -> bool {
-        self.sync == SyncState::Idle
+        !self.has_failed && self.running.is_empty()
     }
 
     pub(crate) fn is_in_flight(&self) -> bool {
-        self.sync == SyncState::InFlight
+        !self.has_failed && !self.running.is_empty()
     }
 
-    pub(crate) fn has_failed(&self) -> bool {
-        self.sync == SyncState::Failed
-    }
-
-    pub(crate) fn start(&mut self) {
-        self.sync = SyncState::InFlight;
+    pub(crate) const fn has_failed(&self) -> bool {
+        self.has_failed
     }
 
     /// Reports a failed fsync. The executor performs no effect afterwards.
-    pub(crate) fn fail<D: Disk>(&mut self, error: &io::Error, outside: &mut impl Environment<D>) {
-        self.sync = SyncState::Failed;
+    pub(crate) fn fail(&mut self, error: &io::Error, outside: &mut impl Environment<D>) {
+        self.has_failed = true;
         outside.sync_failed(error);
     }
 
@@ -173,6 +218,57 @@ impl SyncRounds {
 }
 
 impl<D: Disk> Executor<D> {
+    /// Starts the fsyncs of the unsynced writes, as far as the running rounds allow it.
+    pub(crate) fn start_rounds(&mut self, now: Monotonic, outside: &mut impl Environment<D>) {
+        self.rounds.wait = self.find_sync_wait(now, outside);
+        if self.rounds.wait != SyncWait::Nothing || !self.journal.prepare_write() {
+            return;
+        }
+
+        let may_overlap = outside.next_overlap().is_some();
+        let is_exclusive = !may_overlap || self.needs_exclusive_round();
+        self.journal.set_overlapping(may_overlap);
+
+        let lazy = self.rounds.lazy_due(now);
+        let Some(mut round) = self.begin_round(now, lazy, self.journal.space(), outside) else {
+            return;
+        };
+
+        round.is_exclusive = is_exclusive;
+        if !is_exclusive && let Some(mut journal_round) = round.split_off_journal() {
+            self.rounds.running.start(&mut journal_round);
+            outside.start_sync(journal_round);
+        }
+        self.rounds.running.start(&mut round);
+        outside.start_sync(round);
+
+        self.rounds.wait = self.find_sync_wait(now, outside);
+    }
+
+    fn find_sync_wait(&self, now: Monotonic, outside: &impl Environment<D>) -> SyncWait {
+        if self.rounds.is_idle() {
+            return SyncWait::Nothing;
+        }
+        if self.rounds.has_failed()
+            || self.rounds.running.has_exclusive()
+            || self.needs_exclusive_round()
+        {
+            return SyncWait::Completion;
+        }
+
+        match outside.next_overlap() {
+            Some(at) if at <= now => SyncWait::Nothing,
+            Some(at) => SyncWait::Until(at),
+            None => SyncWait::Completion,
+        }
+    }
+
+    /// Returns whether a term, a vote or a deletion waits for an fsync. No write that follows one of these may become
+    /// durable in an earlier round.
+    fn needs_exclusive_round(&self) -> bool {
+        self.state.is_due(LazyWrites::Hold) || self.deletions.has_unrecorded()
+    }
+
     /// Collects the fsyncs for all unsynced writes into one batch. Returns `None` if there are none. Small appends
     /// that exceed the journal's `space` may be left for a later batch.
     pub(crate) fn begin_round(
@@ -182,7 +278,12 @@ impl<D: Disk> Executor<D> {
         space: Option<JournalSpace>,
         outside: &mut impl Environment<D>,
     ) -> Option<SyncRound<D>> {
-        let state = self.begin_state(now, lazy);
+        let state = if self.rounds.running.has_state() {
+            None
+        } else {
+            self.begin_state(now, lazy)
+        };
+
         let mut logs = self.logs.begin_sync(now, space, outside);
         if !self.state.is_due(LazyWrites::Hold) {
             // Every pending state file record is in this round or an earlier one.
@@ -197,6 +298,7 @@ impl<D: Disk> Executor<D> {
                 .absorb_tickets(now, tickets, || outside.may_journal())
                 .map(Arc::new);
         }
+        self.logs.note_tickets(&logs);
         if self.logs.unsynced.waits_for_journal() {
             self.journal.end_full_lap(now);
         }
@@ -211,10 +313,13 @@ impl<D: Disk> Executor<D> {
             logs,
             state,
             journal,
+            number: 0,
+            is_exclusive: true,
         })
     }
 
-    /// Handles the result of a batch of fsyncs, and reports to the shard which writes are now durable.
+    /// Handles the result of a batch of fsyncs, and reports to the shard which writes are now durable. Batches may be
+    /// passed in any order.
     pub fn sync_done(
         &mut self,
         round: SyncRound<D>,
@@ -227,21 +332,34 @@ impl<D: Disk> Executor<D> {
             return;
         }
 
-        assert!(
-            self.rounds.is_in_flight(),
-            "received the result of a sync round that was not in flight"
-        );
-
         if let Err(error) = result {
             self.rounds.fail(error, outside);
             return;
         }
 
-        self.rounds.sync = SyncState::Idle;
+        self.rounds.running.finish(round);
+        while let Some(round) = self.rounds.running.take_durable() {
+            self.confirm_round(round, outside, answers);
+        }
+
+        self.write_floors();
+    }
+
+    /// Reports the writes of a round as durable.
+    fn confirm_round(
+        &mut self,
+        round: SyncRound<D>,
+        outside: &mut impl Environment<D>,
+        answers: &mut Vec<Event<Payload>>,
+    ) {
+        self.rounds.has_ended = true;
         self.deletions.round_done();
+
         for &(group, ref ticket) in &round.logs {
             // The group may have been deleted or closed meanwhile.
             if let Some(open) = self.logs.groups.get_mut(&group) {
+                open.running_sync
+                    .take_if(|running| running.through == ticket.through());
                 let last = open.log.durable_through(ticket.through());
                 self.state.note_floor(group, open.log.durable_position());
                 if let Some(let_go) = open.log.take_trim_report() {
@@ -275,8 +393,6 @@ impl<D: Disk> Executor<D> {
                 self.rounds.note_lazy();
             }
         }
-
-        self.write_floors();
     }
 
     /// Writes the pending records to the file of Raft terms and votes, and returns the fsync that will make them

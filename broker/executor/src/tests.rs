@@ -24,6 +24,7 @@ mod descriptors;
 mod fetches;
 mod journal;
 mod lazy_writes;
+mod overlap;
 mod reads;
 mod resharding;
 mod space_wait;

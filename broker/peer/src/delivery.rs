@@ -13,7 +13,9 @@ use raftline_executor::payload::Payload;
 use raftline_proto::entry::EntryInfo;
 use raftline_proto::ids::{GroupId, Incarnation};
 use raftline_proto::peer::peer_frame::Frame;
+use raftline_raft::types::{AckWanted, Message, Round};
 use raftline_shard::types::{Event, FailureCause, ReceivedEntries};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The decoder of one incoming connection. Its buffers are reused for every frame.
@@ -26,6 +28,7 @@ pub(crate) struct Delivery<'a> {
     entries: Vec<EntryInfo>,
     /// Whether the current frame has changed this broker's view of the leaders.
     has_news: bool,
+    read_rounds: ReadRounds,
     logged: KeyedLogLimit,
 }
 
@@ -43,6 +46,7 @@ impl<'a> Delivery<'a> {
             shards,
             entries: Vec::new(),
             has_news: false,
+            read_rounds: ReadRounds::default(),
             logged: KeyedLogLimit::new(limits::PEER_LOG_INTERVAL),
         }
     }
@@ -73,6 +77,7 @@ impl<'a> Delivery<'a> {
             shard: frame.shard,
             events: take_items(&mut frame.events),
             payload_bytes: std::mem::take(&mut frame.payload_bytes),
+            is_urgent: std::mem::take(&mut frame.is_urgent),
         })
     }
 
@@ -144,23 +149,29 @@ impl<'a> Delivery<'a> {
                 message,
                 entries,
                 payload,
-            } => self.events_for(group, payload.as_ref()).push(Event::Peer {
-                from,
-                group,
-                message,
-                entries: ReceivedEntries::at(entries),
-                payload: payload.map(Payload::Entries),
-            }),
+            } => {
+                let is_urgent = self.read_rounds.is_urgent(group, &message);
+                self.events_for(group, payload.as_ref(), is_urgent)
+                    .push(Event::Peer {
+                        from,
+                        group,
+                        message,
+                        entries: ReceivedEntries::at(entries),
+                        payload: payload.map(Payload::Entries),
+                    });
+            }
             Inbound::Side {
                 group,
                 message,
                 payload,
-            } => self.events_for(group, payload.as_ref()).push(Event::Side {
-                from,
-                group,
-                message,
-                payload: payload.map(Payload::Entries),
-            }),
+            } => self
+                .events_for(group, payload.as_ref(), true)
+                .push(Event::Side {
+                    from,
+                    group,
+                    message,
+                    payload: payload.map(Payload::Entries),
+                }),
             Inbound::Leads { group, news } if news.leader == Some(identity.node()) => {
                 service.view.deny_stale_leadership(group, news);
             }
@@ -211,7 +222,7 @@ impl<'a> Delivery<'a> {
                 }
 
                 view.set_failed(group, reason.clone());
-                self.events_for(group, None).push(Event::Failed {
+                self.events_for(group, None, true).push(Event::Failed {
                     group,
                     cause: FailureCause::Other,
                     reason,
@@ -223,9 +234,15 @@ impl<'a> Delivery<'a> {
     }
 
     /// Returns the events for the group's shard, and counts `payload` toward their size.
-    fn events_for(&mut self, group: GroupId, payload: Option<&Bytes>) -> &mut Vec<Event<Payload>> {
+    fn events_for(
+        &mut self,
+        group: GroupId,
+        payload: Option<&Bytes>,
+        is_urgent: bool,
+    ) -> &mut Vec<Event<Payload>> {
         let frame = &mut self.shards[self.service.shards.shard_of(group)];
         frame.payload_bytes += payload.map_or(0, Bytes::len);
+        frame.is_urgent |= is_urgent;
         &mut frame.events
     }
 
@@ -249,10 +266,68 @@ impl<'a> Delivery<'a> {
     }
 }
 
+/// The latest round in which each leader on a connection has asked to confirm its leadership for reads.
+#[derive(Default)]
+struct ReadRounds(BTreeMap<GroupId, Round>);
+
+impl ReadRounds {
+    /// The most groups that are remembered. Forgetting one only makes its next append urgent.
+    const GROUPS_MAX: usize = 1024;
+
+    /// Returns false for an append that needs no answer until its entries are fsynced.
+    fn is_urgent(&mut self, group: GroupId, message: &Message) -> bool {
+        let Message::Append {
+            ack: AckWanted::Durable,
+            round,
+            ..
+        } = message
+        else {
+            return true;
+        };
+
+        if self.0.len() > Self::GROUPS_MAX {
+            self.0.clear();
+        }
+        let starts_round = *round != Round(0) && self.0.insert(group, *round) != Some(*round);
+
+        // Clients wait for all brokers to apply a change of the metadata.
+        starts_round || group == GroupId::COORDINATOR
+    }
+}
+
 /// Moves the buffer's items into a list of the exact size.
 fn take_items<T>(buffer: &mut Vec<T>) -> Vec<T> {
     let mut items = Vec::with_capacity(buffer.len());
     items.append(buffer);
     buffer.shrink_to(limits::DECODED_MESSAGES_KEPT);
     items
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use raftline_proto::ids::{EntryId, Index, Term};
+
+    #[test]
+    fn an_append_is_urgent_if_a_read_or_a_producer_awaits_its_receipt() {
+        let mut rounds = ReadRounds::default();
+
+        for (group, ack, round, is_urgent) in [
+            (GroupId(5), AckWanted::Durable, 0, false),
+            (GroupId(5), AckWanted::Memory, 0, true),
+            (GroupId(5), AckWanted::Durable, 1, true),
+            (GroupId(5), AckWanted::Durable, 1, false),
+            (GroupId(6), AckWanted::Durable, 1, true),
+            (GroupId::COORDINATOR, AckWanted::Durable, 0, true),
+        ] {
+            let append = Message::Append {
+                term: Term(1),
+                previous: EntryId::ZERO,
+                commit: Index::ZERO,
+                ack,
+                round: Round(round),
+            };
+            assert_eq!(rounds.is_urgent(group, &append), is_urgent, "{append:?}");
+        }
+    }
 }

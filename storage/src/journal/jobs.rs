@@ -5,6 +5,7 @@ use super::lap_writer::LapWriter;
 use super::layout::HalfHeader;
 use super::path;
 use super::replay::FILES_PER_THREAD_MIN;
+use super::writes::{WriteStage, WriteTurn};
 use crate::allocate::AllocationMode;
 use crate::disk::{Disk, DiskFile};
 use crate::sync::sync_files;
@@ -20,7 +21,7 @@ use std::thread;
 
 /// One write and fsync of the shared journal, which makes the small appends of several logs durable.
 pub struct JournalWrite<D: Disk> {
-    pub(super) file: Arc<D::File>,
+    pub(super) turn: WriteTurn<D::File>,
     pub(super) writer: Arc<Mutex<LapWriter>>,
     /// The offset of this write within a half of the journal file. The file has two halves, which are filled
     /// alternately.
@@ -37,29 +38,47 @@ impl<D: Disk> JournalWrite<D> {
         self.records.len()
     }
 
+    /// Writes the records without an fsync, unless that was done before.
+    pub fn write(&self) {
+        let WriteTurn {
+            file,
+            synced,
+            stage,
+        } = &self.turn;
+        if *stage.lock() != WriteStage::Queued {
+            return;
+        }
+
+        let records = self.records.iter().map(|(redo, _)| redo);
+        let written = self.writer.lock().write(&**file, self.at, *synced, records);
+        if written.is_ok() {
+            *stage.lock() = WriteStage::Written;
+        } else {
+            self.is_refused.store(true, Ordering::Relaxed);
+            *stage.lock() = WriteStage::Refused;
+        }
+    }
+
     /// Writes the records and fsyncs the journal. If the write fails, as it may on a full copy-on-write file system,
     /// fsyncs the segments instead.
     ///
     /// # Errors
     /// An fsync failed. Never retry: stop the process.
     pub fn run(&self) -> io::Result<()> {
-        let records = self.records.iter().map(|(redo, _)| redo);
-        let written = self.writer.lock().write(&*self.file, self.at, records);
+        self.write();
 
-        match written {
-            Ok(()) => {
-                self.file.sync_data()?;
-                self.write_behind();
+        let is_refused = *self.turn.stage.lock() == WriteStage::Refused;
+        if is_refused {
+            for (_, segment) in &self.records {
+                segment.write_tail()?;
+                segment.file.sync_data()?;
             }
-            Err(_) => {
-                self.is_refused.store(true, Ordering::Relaxed);
-                for (_, segment) in &self.records {
-                    segment.write_tail()?;
-                    segment.file.sync_data()?;
-                }
-            }
+        } else {
+            self.turn.file.sync_data()?;
+            self.write_behind();
         }
 
+        *self.turn.stage.lock() = WriteStage::Durable;
         Ok(())
     }
 

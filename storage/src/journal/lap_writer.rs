@@ -31,11 +31,13 @@ impl LapWriter {
         }
     }
 
-    /// Writes one round's records at offset `at` of the half. After an error, the lap must end.
+    /// Writes one round's records at offset `at` of the half, which is durable below `synced`. After an error, the lap
+    /// must end.
     pub(super) fn write<'r>(
         &mut self,
         file: &impl DiskFile,
         at: u64,
+        synced: u64,
         records: impl Iterator<Item = &'r Appends>,
     ) -> io::Result<()> {
         let position = self.header.records_at() + at;
@@ -49,7 +51,7 @@ impl LapWriter {
             if self.buffer.len() >= FLUSH_BYTES {
                 self.flush(file)?;
             }
-            record.encode(self.header.lap, at, &mut self.buffer);
+            record.encode(self.header.lap, synced, &mut self.buffer);
         }
 
         self.flush(file)

@@ -257,7 +257,7 @@ impl JournalContent {
 
     /// Collects the valid records in one half of the journal file. Reading continues after an invalid record,
     /// because later records may belong to other logs. Returns true if the half is readable and any missing records
-    /// are from the last write, which may simply have been incomplete.
+    /// are from the last writes, which may simply have been incomplete.
     fn read_half(
         &mut self,
         file: &impl DiskFile,

@@ -201,6 +201,8 @@ pub enum Mark {
     ReplicatedCold,
     /// One fsync of the write-ahead journal made appends to several logs durable.
     Journaled,
+    /// An fsync of the journal finished before one that had started earlier.
+    SyncedOutOfOrder,
     /// A power cut left entries that existed only in the write-ahead journal, and not in their segments.
     OnlyInJournal,
     /// A process was killed while durable entries were in its memory and its journal, but not in their segments.
@@ -338,7 +340,7 @@ impl Mark {
 }
 
 /// Every situation that the simulator must cover, in declaration order. [`Marks`] indexes its counters in this order.
-pub const ALL: [Mark; 153] = [
+pub const ALL: [Mark; 154] = [
     Mark::FollowerTruncates,
     Mark::OldTermPendingAtElection,
     Mark::TornTailCut,
@@ -434,6 +436,7 @@ pub const ALL: [Mark; 153] = [
     Mark::FollowerServed,
     Mark::ReplicatedCold,
     Mark::Journaled,
+    Mark::SyncedOutOfOrder,
     Mark::OnlyInJournal,
     Mark::KilledWithTails,
     Mark::WrittenDirectly,

@@ -167,8 +167,8 @@ pub struct ShardRunner {
     pub turns: u64,
     /// The time of the scheduled wake-up.
     pub wake_at: Option<Monotonic>,
-    /// The batch of fsyncs in progress, if any.
-    pub round: Option<SyncInFlight>,
+    /// The batches of fsyncs in progress, by number.
+    pub running: BTreeMap<u64, SyncInFlight>,
     /// The number of fsync batches started.
     pub rounds: u64,
     /// The Raft groups whose logs this shard has opened.
@@ -465,9 +465,17 @@ impl ShardRunner {
         ShardVitals {
             turns: self.turns,
             turn: None,
-            sync: self.round.as_ref().map(|round| local(round.since)),
+            sync: self.running.values().next().map(|round| local(round.since)),
             has_work: !(self.answers.is_empty() && self.inbox.is_empty()),
         }
+    }
+
+    /// Returns the time from which this shard may start a batch of fsyncs beside the running ones. Half of the seeds
+    /// allow that, with an interruption every 64 batches, as when a broker judges its disk anew.
+    #[must_use]
+    pub fn next_overlap(&self, seed: u64) -> Option<Monotonic> {
+        let is_allowed = seed.count_ones() % 2 == 1 && self.rounds % 64 < 56;
+        is_allowed.then_some(Monotonic::ZERO)
     }
 
     fn new(shard: Shard, executor: Executor<SimDisk>) -> Self {
@@ -480,7 +488,7 @@ impl ShardRunner {
             paused_until: Monotonic::ZERO,
             turns: 0,
             wake_at: None,
-            round: None,
+            running: BTreeMap::new(),
             rounds: 0,
             groups: BTreeMap::new(),
         }

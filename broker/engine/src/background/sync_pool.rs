@@ -13,10 +13,15 @@ use raftline_storage::{Disk, SyncPart};
 use crate::background::thread_pool::{Queued, ThreadPool};
 use raftline_executor::SyncRound;
 
-/// The fsync threads that a broker's shards share. Each shard has at most one batch of fsyncs in flight, which bounds
-/// the queue.
+/// The most threads that fsync journals. The broker's budget of fsyncs keeps about ten busy on a disk that takes 10 ms.
+const JOURNAL_THREADS_MAX: usize = 32;
+
+/// The fsync threads that a broker's shards share. A log has at most one fsync of its own files in flight, and a
+/// journal a few, which bounds the queue.
 pub struct SyncPool<D: Disk> {
     threads: ThreadPool<SyncJob<D>>,
+    /// The threads for overlapping fsyncs of journals, which must not wait behind large appends.
+    journal_threads: ThreadPool<SyncJob<D>>,
     done: Arc<RoundDone<D>>,
 }
 
@@ -29,9 +34,16 @@ impl<D: Disk> SyncPool<D> {
     /// # Errors
     /// Fails if the first thread cannot be spawned.
     pub fn start(threads: usize, done: Arc<RoundDone<D>>) -> io::Result<Self> {
-        let land = Arc::clone(&done);
-        let threads = ThreadPool::start("sync", threads, move |job: SyncJob<D>| job.run(&*land))?;
-        Ok(Self { threads, done })
+        let start = |name, threads| {
+            let done = Arc::clone(&done);
+            ThreadPool::start(name, threads, move |job: SyncJob<D>| job.run(&*done))
+        };
+
+        Ok(Self {
+            threads: start("sync", threads)?,
+            journal_threads: start("journal", JOURNAL_THREADS_MAX)?,
+            done,
+        })
     }
 
     /// Queues a shard's batch of fsyncs without blocking.
@@ -42,6 +54,11 @@ impl<D: Disk> SyncPool<D> {
             return;
         }
 
+        let threads = if round.journaled() > 0 && round.is_one_sync() {
+            &self.journal_threads
+        } else {
+            &self.threads
+        };
         let flight = Arc::new(RoundUnderWay {
             shard,
             parts_left: AtomicUsize::new(parts.len()),
@@ -49,7 +66,7 @@ impl<D: Disk> SyncPool<D> {
             round: Mutex::new(Some(round)),
         });
 
-        self.threads.submit(parts.into_iter().map(|part| SyncJob {
+        threads.submit(parts.into_iter().map(|part| SyncJob {
             part,
             flight: Arc::clone(&flight),
         }));
@@ -58,6 +75,7 @@ impl<D: Disk> SyncPool<D> {
     /// Finishes the queued fsyncs and waits for the threads to exit.
     pub fn stop(self) {
         self.threads.stop(Queued::Finish);
+        self.journal_threads.stop(Queued::Finish);
     }
 }
 

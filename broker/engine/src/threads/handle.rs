@@ -141,7 +141,7 @@ impl Shards {
         };
 
         let bytes = frame.weight();
-        let class = Class::Frame(frame.events.len());
+        let class = frame.class();
         self.push_unless_stuck(frame.shard, Submission::Frame(frame.events), bytes, class)
             .await
     }
@@ -153,7 +153,7 @@ impl Shards {
         }
 
         let bytes = frame.weight();
-        let class = Class::Frame(frame.events.len());
+        let class = frame.class();
         match self.senders[frame.shard].push(Submission::Frame(frame.events), bytes, class) {
             Err(Submission::Frame(events)) => Some(ShardFrame { events, ..frame }),
             Ok(()) | Err(Submission::Event(..)) => None,

@@ -2,7 +2,7 @@
 //!
 //! [`Sender::push`] uses the ring and fails when the ring's permits are used up, which gives the APIs backpressure.
 //! [`Sender::notify`] is for the few messages that must never be lost, such as a finished fsync, a broken connection or
-//! a new image. These are bounded by their nature: one sync round per shard, one connection change per peer, and so on.
+//! a new image. These are bounded by their nature: a few sync rounds per shard, one connection change per peer, and so on.
 //!
 //! The ring is the disruptor crate's multi-producer ring, read through its `EventPoller`. This module avoids three
 //! pitfalls:
@@ -68,6 +68,8 @@ pub enum Class {
     Peer,
     /// This many messages of a peer, which arrived together.
     Frame(usize),
+    /// A frame of this many appends, which need no answer before their fsync.
+    Appends(usize),
     /// An event from this broker itself, such as the end of a fetch's wait. It has the same limit as a peer's message.
     Notice,
 }
@@ -79,7 +81,7 @@ impl Class {
     fn backlog(self) -> usize {
         match self {
             Self::Producer | Self::Peer => 1,
-            Self::Frame(messages) => messages,
+            Self::Frame(messages) | Self::Appends(messages) => messages,
             Self::Client | Self::Notice => 0,
         }
     }
@@ -108,6 +110,7 @@ pub fn inbox<T: Send + 'static, N: Send + 'static>(
         backlog: AtomicUsize::new(0),
         bytes: AtomicUsize::new(0),
         closed: AtomicBool::new(false),
+        defers_appends: AtomicBool::new(false),
         consumer_lock: Arc::default(),
         completions: Mutex::new(Vec::new()),
         has_completions: AtomicBool::new(false),
@@ -158,19 +161,16 @@ impl<T: Send + 'static, N: Send + 'static> Sender<T, N> {
             self.shared.give_back(1, class.backlog(), bytes);
         }
 
-        match value {
-            Some((value, ..)) => Err(value),
-            None if self.shared.bytes.load(Ordering::Relaxed)
-                <= limits::DEFERRED_WAKE_BYTES_MAX =>
-            {
-                self.shared.consumer_lock.wake_soon();
-                Ok(())
-            }
-            None => {
-                self.shared.consumer_lock.wake();
-                Ok(())
-            }
+        if let Some((value, ..)) = value {
+            return Err(value);
         }
+
+        if self.shared.bytes.load(Ordering::Relaxed) > limits::DEFERRED_WAKE_BYTES_MAX {
+            self.shared.consumer_lock.wake();
+        } else if !self.shared.is_deferred(class) {
+            self.shared.consumer_lock.wake_soon();
+        }
+        Ok(())
     }
 
     /// Queues a value as soon as there is space. This gives backpressure to senders that can wait, such as a peer's
@@ -185,7 +185,9 @@ impl<T: Send + 'static, N: Send + 'static> Sender<T, N> {
 
         let _first = match class {
             Class::Producer => Some(self.shared.first_producer.lock().await),
-            Class::Client | Class::Peer | Class::Frame(_) | Class::Notice => None,
+            Class::Client | Class::Peer | Class::Frame(_) | Class::Appends(_) | Class::Notice => {
+                None
+            }
         };
 
         loop {
@@ -296,6 +298,12 @@ impl<T: Send + 'static, N: Send + 'static> Receiver<T, N> {
         Arc::clone(&self.shared.consumer_lock)
     }
 
+    /// Sets whether a few values of [`Class::Appends`] are queued without a wake-up. If so, the consumer must return
+    /// soon by itself. Call this before [`Receiver::release`].
+    pub(crate) fn defer_appends(&self, defers: bool) {
+        self.shared.defers_appends.store(defers, Ordering::Relaxed);
+    }
+
     /// Releases the lock that lets one thread at a time take values from this queue, so that new values wake the thread
     /// `next`. Returns true if work is already queued; no thread has been woken for that work.
     #[must_use]
@@ -341,6 +349,8 @@ struct InboxState<N> {
     backlog: AtomicUsize,
     bytes: AtomicUsize,
     closed: AtomicBool,
+    /// See [`Receiver::defer_appends`].
+    defers_appends: AtomicBool,
     consumer_lock: Arc<InboxLock>,
     completions: Mutex<Vec<N>>,
     has_completions: AtomicBool,
@@ -352,13 +362,26 @@ struct InboxState<N> {
 }
 
 impl<N> InboxState<N> {
+    /// Returns whether the consumer will take a value that was just queued without being woken for it.
+    fn is_deferred(&self, class: Class) -> bool {
+        if !matches!(class, Class::Appends(_)) {
+            return false;
+        }
+
+        // A consumer that clears the flag after this fence sees the value when it releases the lock.
+        fence(Ordering::SeqCst);
+        self.defers_appends.load(Ordering::Relaxed)
+    }
+
     fn take_permit(&self, bytes: usize, class: Class) -> bool {
         let queued_max = match class {
             Class::Producer if self.backlog.load(Ordering::Acquire) >= self.bounds.backlog_max => {
                 return false;
             }
             Class::Producer | Class::Client => self.bounds.queued_by_clients_max,
-            Class::Peer | Class::Frame(_) | Class::Notice => self.bounds.queued_max,
+            Class::Peer | Class::Frame(_) | Class::Appends(_) | Class::Notice => {
+                self.bounds.queued_max
+            }
         };
 
         // A rejected attempt is counted briefly, and may harmlessly cause a concurrent one to be rejected.
@@ -414,6 +437,26 @@ mod tests {
     use std::thread;
 
     const HOUR: Duration = Duration::from_secs(3600);
+
+    #[test]
+    fn only_a_few_appends_are_queued_without_a_wake_up() {
+        let many = limits::DEFERRED_WAKE_BYTES_MAX + 1;
+
+        for (defers, class, bytes, wakes) in [
+            (true, Class::Appends(1), 100, false),
+            (true, Class::Appends(1), many, true),
+            (true, Class::Frame(1), 100, true),
+            (false, Class::Appends(1), 100, true),
+        ] {
+            let (sender, receiver) = inbox::<u8, ()>(InboxBounds::default());
+            receiver.defer_appends(defers);
+            assert!(!receiver.release(thread::current()));
+
+            sender.push(0, bytes, class).unwrap();
+            assert_eq!(receiver.consumer_lock().is_vacant(), !wakes, "{class:?}");
+            assert!(receiver.release(thread::current()), "the value is queued");
+        }
+    }
 
     const SMALL: InboxBounds = InboxBounds {
         slots: 64,

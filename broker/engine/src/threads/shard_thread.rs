@@ -2,13 +2,14 @@
 //!
 //! Each iteration, called a turn, takes a bounded batch from the shard's event queue and reads the clock once. The
 //! shard then handles the executor's results from the previous turn, finished background work, the batch and the due
-//! timers. The executor performs the writes and sends that the shard requests in order, with one write per group and at
-//! most one new batch of fsyncs. Finally there is one write per peer and one wake-up per client socket.
+//! timers. The executor performs the writes and sends that the shard requests in order, with one write per group, and
+//! starts their fsyncs. Finally there is one write per peer and one wake-up per client socket.
 //!
 //! The thread then parks until the next event or deadline, unless the executor has results for the shard.
 
 mod cleanup_hold;
 mod environment;
+mod round_timer;
 
 use raftline_common::log_fields::milliseconds;
 use std::io;
@@ -42,7 +43,7 @@ use environment::ShardEnvironment;
 use raftline_common::clock::Clock;
 use raftline_executor::payload::{Payload, PeerSender};
 use raftline_executor::trash::Trash;
-use raftline_executor::{CompactionJob, Executor, FileWork, OpenJob, ReadJob};
+use raftline_executor::{CompactionJob, Executor, FileWork, OpenJob, ReadJob, SyncWait};
 use raftline_identity::Recorded;
 
 /// The handles that connect a shard to the rest of the broker.
@@ -186,7 +187,7 @@ impl<S: PeerSender> ShardThread<S> {
             match completion {
                 Completion::Event(event) => self.events.push(*event),
                 Completion::Synced { round, result } => {
-                    self.environment.synced();
+                    self.environment.synced(&round);
                     let before = self.executor.recorded();
                     self.executor.sync_done(
                         round,
@@ -302,7 +303,6 @@ impl<S: PeerSender> ShardThread<S> {
         self.executor
             .perform(&mut self.effects, &mut self.environment, &mut self.answers);
         let appended = self.executor.take_bytes_appended();
-        self.environment.bytes_gathered += appended;
         self.executor
             .end_turn(now, &mut self.environment, &mut self.answers);
 
@@ -364,9 +364,15 @@ impl<S: PeerSender> ShardThread<S> {
             .deadline()
             .map_or(deadline, |own| Some(deadline.unwrap_or(own).min(own)));
 
-        deadline.map_or(limits::PARK_MAX, |due| {
-            due.since(self.clock.monotonic()).min(limits::PARK_MAX)
-        })
+        // Appends that arrive while their fsync could not start anyway wake no thread.
+        let now = self.clock.monotonic();
+        let wait_max = match self.executor.sync_wait() {
+            SyncWait::Nothing => limits::PARK_MAX,
+            SyncWait::Until(at) => at.since(now).min(limits::STANDBY_MAX),
+            SyncWait::Completion => limits::STANDBY_MAX,
+        };
+
+        deadline.map_or(wait_max, |due| due.since(now).min(wait_max))
     }
 }
 
@@ -381,6 +387,9 @@ impl<S: PeerSender> Turns for ShardThread<S> {
         if !self.answers.is_empty() {
             self.timed_turn();
         }
+
+        self.inbox
+            .defer_appends(self.executor.sync_wait() != SyncWait::Nothing);
 
         if let Some(round) = self.environment.own_round.take() {
             let shard = self.environment.links.shard;

@@ -1,6 +1,7 @@
 //! The items of a shard's inbox.
 
 use crate::telemetry::trace::Trace;
+use crate::threads::inbox::Class;
 use raftline_executor::payload::Payload;
 use raftline_shard::types::Event;
 use std::sync::Arc;
@@ -45,9 +46,19 @@ pub struct ShardFrame {
     pub events: Vec<Event<Payload>>,
     /// The total size of the entries that the messages carry.
     pub payload_bytes: usize,
+    /// Whether any message needs handling before the shard can start its next fsync.
+    pub is_urgent: bool,
 }
 
 impl ShardFrame {
+    pub(crate) const fn class(&self) -> Class {
+        if self.is_urgent {
+            Class::Frame(self.events.len())
+        } else {
+            Class::Appends(self.events.len())
+        }
+    }
+
     /// Returns the bytes that the frame counts toward the inbox's limit.
     pub(crate) const fn weight(&self) -> usize {
         self.payload_bytes + self.events.len() * size_of::<Event<Payload>>()

@@ -231,6 +231,8 @@ impl WindowControl {
 
         if is_long && is_large(bytes) {
             self.resize(self.size - self.size / 4);
+        } else if !is_large(bytes) && self.large_rounds > 0 {
+            // The large round that is still running says more about the disk.
         } else if std::mem::take(&mut self.was_full) && !is_long {
             self.resize(self.size + bytes.min(self.size) / 8);
         }

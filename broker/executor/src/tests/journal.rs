@@ -4,11 +4,11 @@
 use super::*;
 use raftline_shard::types::RepairOrder;
 
-const OTHER: GroupId = GroupId(8);
+pub const OTHER: GroupId = GroupId(8);
 
 /// Appends to two logs at once, and then does so again. Returns the simulated broker, and how many logs the write-ahead
 /// journal made durable the second time.
-fn two_logs(may_journal: bool) -> (Machine, u64) {
+pub fn two_logs(may_journal: bool) -> (Machine, u64) {
     let mut machine = Machine::new();
     machine.executor = machine.executor.with_laps_of(8192, limits::LAP_AGE);
     machine.world.may_journal = may_journal;

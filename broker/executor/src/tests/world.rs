@@ -38,6 +38,7 @@ pub struct World {
     pub removes_elsewhere: bool,
     pub never_frees: bool,
     pub may_journal: bool,
+    pub next_overlap: Option<Monotonic>,
     pub removals: Vec<FileWork<SimDisk>>,
 }
 
@@ -57,6 +58,10 @@ impl Environment<SimDisk> for World {
 
     fn start_sync(&mut self, round: SyncRound<SimDisk>) {
         self.rounds.push(round);
+    }
+
+    fn next_overlap(&self) -> Option<Monotonic> {
+        self.next_overlap
     }
 
     fn may_journal(&self) -> bool {
@@ -207,7 +212,7 @@ impl Machine {
         self.order(group, (Index(index), Offset(index - 1)), term, &[1]);
     }
 
-    fn order(
+    pub fn order(
         &mut self,
         group: GroupId,
         (mut index, mut offset): (Index, Offset),

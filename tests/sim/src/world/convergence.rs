@@ -201,9 +201,9 @@ impl World {
         }
 
         let hangs = |unit: &crate::node::ShardRunner| {
-            unit.round
-                .as_ref()
-                .is_some_and(|round| Some(round.since) <= self.faults_ended_at)
+            unit.running
+                .values()
+                .any(|round| Some(round.since) <= self.faults_ended_at)
         };
         let units = self.nodes.values().filter_map(|node| node.process.as_ref());
         if units.flat_map(|process| &process.shards).any(hangs) {

@@ -187,6 +187,7 @@ impl World {
                     let mut port = Port {
                         from: life.node,
                         now,
+                        next_overlap: None,
                         network: &mut self.network,
                         out: Vec::new(),
                     };

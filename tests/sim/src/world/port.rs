@@ -21,6 +21,8 @@ pub struct Port<'a> {
     pub from: NodeId,
     /// The current virtual time.
     pub now: Monotonic,
+    /// The time from which a batch of fsyncs may overlap the running ones, by the process's clock.
+    pub next_overlap: Option<Monotonic>,
     pub network: &'a mut Network,
     /// The executor's output, in order.
     pub out: Vec<Out>,
@@ -90,6 +92,10 @@ impl Environment<SimDisk> for Port<'_> {
 
     fn start_sync(&mut self, round: SyncRound<SimDisk>) {
         self.out.push(Out::Round(round));
+    }
+
+    fn next_overlap(&self) -> Option<Monotonic> {
+        self.next_overlap
     }
 
     fn may_journal(&self) -> bool {

@@ -196,6 +196,7 @@ impl World {
             let mut port = Port {
                 from: life.node,
                 now,
+                next_overlap: unit.next_overlap(world.plan.seed),
                 network: &mut world.network,
                 out: Vec::new(),
             };
@@ -390,6 +391,11 @@ impl World {
             self.mark(Mark::WrittenDirectly);
         }
 
+        if !round.is_exclusive() {
+            // The next journal write may start once this one is in the page cache.
+            round.write_journal();
+        }
+
         let parts = round.split(self.rng.index_through(4) + 1);
         let left = parts.len();
         let early: Vec<bool> = (0..left).map(|_| self.rng.coin()).collect();
@@ -414,12 +420,13 @@ impl World {
 
         unit.rounds += 1;
         let number = unit.rounds;
-        unit.round = Some(SyncInFlight {
+        let running = SyncInFlight {
             whole: round,
             parts,
             left,
             since: now,
-        });
+        };
+        unit.running.insert(number, running);
 
         if left == 0 {
             self.part_done(life, shard, number, Ok(()));
@@ -504,7 +511,7 @@ impl World {
                 .nodes
                 .get_mut(&life.node)
                 .and_then(|node| node.unit(life, shard))?;
-            let round = unit.round.as_ref().filter(|_| unit.rounds == number)?;
+            let round = unit.running.get(&number)?;
             Some(round.parts[part].run())
         });
         let Some(result) = result else { return };
@@ -527,17 +534,20 @@ impl World {
             return;
         };
 
-        if unit.rounds != number {
-            return;
-        }
-        let Some(mut round) = unit.round.take() else {
+        let Some(mut round) = unit.running.remove(&number) else {
             return;
         };
 
         if round.left > 1 && result.is_ok() {
             round.left -= 1;
-            unit.round = Some(round);
+            unit.running.insert(number, round);
             return;
+        }
+
+        let is_journaled = |round: &SyncInFlight| round.whole.journaled() > 0;
+        let mut earlier = unit.running.range(..number).map(|(_, round)| round);
+        if is_journaled(&round) && earlier.any(is_journaled) {
+            self.mark(Mark::SyncedOutOfOrder);
         }
 
         self.trace(Place::on(life.node), "synced", number, || {

@@ -1,6 +1,5 @@
 //! The environment in which a shard's executor (its I/O layer) runs in production.
 
-use raftline_common::log_fields::milliseconds;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -16,6 +15,7 @@ use raftline_shard::types::{
 use raftline_storage::{Allocation, RealDisk};
 
 use super::ShardLinks;
+use super::round_timer::RoundTimer;
 use crate::limits;
 use crate::telemetry::recovery_log::log_recoveries;
 use crate::threads::cold_reads::ColdReadPacer;
@@ -48,12 +48,7 @@ pub(super) struct ShardEnvironment<S: PeerSender> {
     /// result goes to `own_inbox`.
     pub(super) own_round: Option<SyncRound<RealDisk>>,
     pub(super) own_inbox: Arc<Shards>,
-    /// The time at which the last batch of fsyncs started.
-    sync_began: Monotonic,
-    /// The size of the entries that the last batch of fsyncs covers, in bytes.
-    bytes_in_sync: u64,
-    /// The bytes appended since the last batch of fsyncs started.
-    pub(super) bytes_gathered: u64,
+    rounds: RoundTimer,
     /// True if a leadership changed in this iteration of the event loop.
     leaders_changed: bool,
 }
@@ -70,32 +65,14 @@ impl<S: PeerSender> ShardEnvironment<S> {
             cold_reads: ColdReadPacer::new(),
             paced_fetch: None,
             feature_level: 0,
-            sync_began: Monotonic::ZERO,
-            bytes_in_sync: 0,
-            bytes_gathered: 0,
+            rounds: RoundTimer::default(),
             leaders_changed: false,
         }
     }
 
-    /// Records the end of the running batch of fsyncs.
-    pub(super) fn synced(&mut self) {
-        let now = self.clock.monotonic();
-        self.links.busy.end_sync(self.links.shard, now);
-        let took = now.since(self.sync_began);
-        self.links.view.counts.syncs.add(took);
-        self.links
-            .view
-            .window
-            .round_done(now, self.bytes_in_sync, took);
-
-        if took >= limits::SLOW_SYNC {
-            tracing::warn!(
-                shard = self.links.shard,
-                took = %milliseconds(took),
-                "an fsync was slow: check the disk"
-            );
-            self.links.view.note_slow_sync(took, now);
-        }
+    /// Records the end of a batch of fsyncs.
+    pub(super) fn synced(&mut self, round: &SyncRound<RealDisk>) {
+        self.rounds.end(&self.links, round, self.clock.monotonic());
     }
 
     /// Sends the queued messages and responses, and the delayed ones that are due at `now`.
@@ -144,23 +121,18 @@ impl<S: PeerSender> Environment<RealDisk> for ShardEnvironment<S> {
     }
 
     fn start_sync(&mut self, round: SyncRound<RealDisk>) {
-        let now = self.clock.monotonic();
-        self.sync_began = now;
-        self.bytes_in_sync = std::mem::take(&mut self.bytes_gathered);
-        self.links.view.window.round_begun(self.bytes_in_sync);
-        self.links.view.counts.synced_files.add(round.files());
-        self.links
-            .view
-            .counts
-            .journaled_appends
-            .add(round.journaled());
+        self.rounds
+            .begin(&self.links, &round, self.clock.monotonic());
 
-        self.links.busy.begin_sync(self.links.shard, now);
-        if round.is_one_sync() {
+        if round.is_exclusive() && round.is_one_sync() {
             self.own_round = Some(round);
         } else {
             self.links.pool.submit(self.links.shard, round);
         }
+    }
+
+    fn next_overlap(&self) -> Option<Monotonic> {
+        self.rounds.next_overlap
     }
 
     fn may_journal(&self) -> bool {
