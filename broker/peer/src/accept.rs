@@ -33,7 +33,7 @@ use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
-use tokio_util::sync::CancellationToken;
+use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::{Request, Response, Status};
 
 /// The server side of peer connections, and of the `Peer` service in `peer.proto`.
@@ -46,12 +46,17 @@ pub struct PeerService {
     pub(crate) clock: Clock,
     controller: LocalController,
     stop: CancellationToken,
-    /// A cancellation token for each peer's current connection of each kind: log entries (bulk), or votes and
-    /// heartbeats (control). A new connection cancels the previous one of its kind, because the peer has abandoned that
-    /// one.
-    streams: Arc<Mutex<BTreeMap<(NodeId, ConnectionClass), CancellationToken>>>,
+    /// Each peer's current connections. A peer can hold only one of each class, which bounds their number.
+    streams: Arc<Mutex<BTreeMap<(NodeId, ConnectionClass), ConnectionHandle>>>,
     /// The rate limit for logging refusals.
     refused: Arc<KeyedLogLimit>,
+}
+
+/// The means to stop an incoming connection.
+struct ConnectionHandle {
+    cancel: CancellationToken,
+    /// Cancelled once the connection delivers no more messages.
+    stopped: CancellationToken,
 }
 
 /// The evidence that a connection gives of the calling broker's identity.
@@ -183,7 +188,7 @@ impl PeerService {
                     verdict: Some(welcome),
                 }));
 
-                let ends = self.replace(remote.node, class);
+                let (ends, delivering) = self.replace(remote.node, class).await;
                 self.shared
                     .known
                     .with_peer(remote.node, |peer| peer.reconnect.notify_one());
@@ -195,7 +200,7 @@ impl PeerService {
                     frames,
                     verdicts: sender,
                 };
-                tokio::spawn(with_batched_wakes(stream.run(ends)));
+                tokio::spawn(with_batched_wakes(stream.run(ends, delivering)));
             }
             Err(refusal) => {
                 if refusal.reason() == RefusalReason::UnknownNode {
@@ -262,14 +267,44 @@ impl PeerService {
         Ok(tokio::task::spawn_blocking(judge).await?)
     }
 
-    /// Cancels this peer's previous connection of the same kind (bulk or control), and returns the token for the new
-    /// connection.
-    fn replace(&self, node: NodeId, class: ConnectionClass) -> CancellationToken {
-        let token = self.stop.child_token();
-        if let Some(old) = self.streams.lock().insert((node, class), token.clone()) {
-            old.cancel();
+    /// Registers a new connection, and stops the connections that the peer has abandoned for it. Returns the token that
+    /// cancels the new connection, and a guard to drop once it delivers no more messages.
+    async fn replace(
+        &self,
+        node: NodeId,
+        class: ConnectionClass,
+    ) -> (CancellationToken, DropGuard) {
+        let cancel = self.stop.child_token();
+        let stopped = CancellationToken::new();
+        let delivering = stopped.clone().drop_guard();
+        let handle = ConnectionHandle {
+            cancel: cancel.clone(),
+            stopped,
+        };
+
+        let mut abandoned: Vec<ConnectionHandle> = Vec::new();
+        {
+            let mut streams = self.streams.lock();
+            abandoned.extend(streams.insert((node, class), handle));
+
+            // A peer opens its further bulk connections only after the first was welcomed, so these are older.
+            if class == ConnectionClass::FIRST_BULK {
+                for number in 1..limits::PEER_BULK_CONNECTIONS_MAX {
+                    abandoned.extend(streams.remove(&(node, ConnectionClass::Bulk(number))));
+                }
+            }
         }
-        token
+
+        for old in &abandoned {
+            old.cancel.cancel();
+        }
+
+        // The welcome is written only after this wait, so no old message can follow a message of the new connections.
+        for old in &abandoned {
+            old.stopped.cancelled().await;
+        }
+
+        (cancel, delivering)
     }
 
     async fn execute(&self, request: CoordinateRequest) -> Result<ControllerReply, Refused> {
@@ -326,7 +361,7 @@ struct InboundConnection {
 }
 
 impl InboundConnection {
-    async fn run(mut self, ends: CancellationToken) {
+    async fn run(mut self, ends: CancellationToken, delivering: DropGuard) {
         let peer = self.remote.node;
         // The peer may have been removed since the handshake.
         let gone = self
@@ -339,11 +374,13 @@ impl InboundConnection {
         let (queue, handing_over) = InboundQueue::new(&self.service.shards, self.class);
         let receiving = receive(&self.service, self.remote, &mut self.frames, queue);
         let outcome = tokio::select! {
+            biased;
             () = ends.cancelled() => Ok(()),
             () = ended(gone) => Ok(()),
             () = self.verdicts.closed() => Ok(()),
             (outcome, ()) = async { tokio::join!(receiving, handing_over) } => outcome,
         };
+        drop(delivering);
 
         if self.class == ConnectionClass::Control {
             self.service.shared.save_peer_counts().await;
@@ -358,7 +395,7 @@ impl InboundConnection {
             );
 
             let class = match self.class {
-                ConnectionClass::Bulk => "replication",
+                ConnectionClass::Bulk(_) => "replication",
                 ConnectionClass::Control => "votes and heartbeats",
             };
             tracing::error!(%peer, class, reason = %why, "{summary}");

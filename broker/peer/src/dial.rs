@@ -5,7 +5,8 @@ mod connection;
 
 pub use connection::error_chain;
 
-use super::handshake::{FIXED_LAYOUT_VERSION, Remote, is_removal};
+use super::bulk_routing::{self, BulkRouting};
+use super::handshake::{FIXED_LAYOUT_VERSION, Remote, SEVERAL_BULK_VERSION, is_removal};
 use super::known::KnownPeer;
 use super::outbox::{ConnectionClass, PeerQueue};
 use super::{Rejection, SharedPeers, convert};
@@ -13,6 +14,8 @@ use crate::fixed_layout::{self, Endpoints};
 use crate::limits;
 use crate::wire::SendBuffer;
 use connection::OutboundConnection;
+use futures_util::FutureExt as _;
+use futures_util::future::try_join_all;
 use raftline_common::clock::Clock;
 use raftline_common::log_limit::KeyedLogLimit;
 use raftline_engine::threads::heartbeat::{HeartbeatEvent, HeartbeatSender};
@@ -28,6 +31,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
+use tokio::runtime::Handle;
+use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 /// The task that maintains the connections to one peer.
@@ -105,6 +110,15 @@ enum AddressState {
 }
 
 impl LinkFailure {
+    fn text(&self) -> &str {
+        match self {
+            Self::NotReached { error, .. } | Self::PeerRejected(error) | Self::Broke(error) => {
+                error
+            }
+            Self::Refused(refusal) => &refusal.message,
+        }
+    }
+
     /// Returns whether the peer is not at this address, so that its other address should be tried.
     fn is_wrong_address(&self) -> bool {
         match self {
@@ -180,7 +194,7 @@ impl Dialler {
     /// registered). Returns when the connections end.
     async fn session_with_fallback(&mut self, known: &KnownPeer) -> LinkFailure {
         self.address = known.address();
-        let first = self.session().await;
+        let first = self.session(known).await;
         if !first.is_wrong_address() || !known.switch_address() {
             return first;
         }
@@ -191,7 +205,7 @@ impl Dialler {
         }
 
         let before = std::mem::replace(&mut self.address, known.address());
-        let second = self.session().await;
+        let second = self.session(known).await;
         if !second.is_wrong_address() {
             return second;
         }
@@ -201,8 +215,8 @@ impl Dialler {
         first
     }
 
-    /// Opens the control and bulk connections, performs the handshakes, and returns when either connection ends.
-    async fn session(&mut self) -> LinkFailure {
+    /// Opens the control and bulk connections, performs the handshakes, and closes all when one of them ends.
+    async fn session(&mut self, known: &KnownPeer) -> LinkFailure {
         let (mut control, mut bulk) = match self.links().await {
             Ok(links) => links,
             Err(
@@ -219,9 +233,29 @@ impl Dialler {
         };
 
         if control.remote != bulk.remote {
-            return LinkFailure::Broke(
-                "the other broker restarted while this broker was connecting to it".to_owned(),
-            );
+            return LinkFailure::Broke(RESTARTED.to_owned());
+        }
+
+        let further = match self.further_links(bulk.remote).await {
+            Ok(links) => links,
+            Err(failure) => {
+                tracing::warn!(peer = %self.peer, address = %self.address, error = failure.text(),
+                    "replication to broker {} uses only one connection until the next reconnect, because \
+                     further connections failed. If this repeats, check that broker's connection limit", self.peer);
+                Vec::new()
+            }
+        };
+        let routing = BulkRouting {
+            connections: u8::try_from(1 + further.len()).expect("the limit is small"),
+            shards: self.shared.shard_count.load(Ordering::Acquire),
+        };
+        known.queues.set_routing(routing);
+
+        // Each further connection has its own task, so that several threads can encrypt at once.
+        let mut tasks = JoinSet::new();
+        for mut link in further {
+            link.open(link.remote);
+            tasks.spawn(async move { link.run_until_closed().await }.boxed());
         }
 
         control.open(control.remote);
@@ -236,24 +270,69 @@ impl Dialler {
         self.reach = Reach::Reached;
         tracing::info!(
             peer = %self.peer, address = %self.address, incarnation = %control.remote.incarnation, boot = %control.remote.boot, protocol = control.remote.protocol,
-            transport = %"Frames",
+            transport = %"Frames", bulk_connections = routing.connections,
             "connected to broker {}", self.peer
         );
 
-        tokio::select! {
+        let ended = tokio::select! {
             ended = control.run_until_closed() => ended,
             ended = bulk.run_until_closed() => ended,
-        }
+            Some(joined) = tasks.join_next() => match joined {
+                Ok(ended) => ended,
+                Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+                Err(error) => LinkFailure::Broke(error.to_string()),
+            },
+        };
+
+        // Every queue must be closed before the next session changes the routing.
+        tasks.shutdown().await;
+        ended
     }
 
-    /// Opens the control and bulk connections and completes both handshakes.
+    /// Opens the control connection and the first bulk connection, and completes both handshakes.
     async fn links(&self) -> Result<(Link, Link), LinkFailure> {
         let connect = || connection::connect(&self.shared.connector, self.peer, &self.address);
         let (bulk, control) = tokio::try_join!(connect(), connect())?;
         tokio::try_join!(
             self.handshake(ConnectionClass::Control, control),
-            self.handshake(ConnectionClass::Bulk, bulk)
+            self.handshake(ConnectionClass::FIRST_BULK, bulk)
         )
+    }
+
+    /// Opens the bulk connections after the first, whose handshake identified the peer as `remote`. Opens none to an
+    /// older broker.
+    async fn further_links(&self, remote: Remote) -> Result<Vec<Link>, LinkFailure> {
+        if remote.protocol < SEVERAL_BULK_VERSION {
+            return Ok(Vec::new());
+        }
+
+        let threads = Handle::current().metrics().num_workers();
+        let count = bulk_routing::connection_count(threads, self.shared.known.all().len());
+        let mut opening = Vec::new();
+        for number in 1..count {
+            opening.push(self.further_link(number, remote));
+        }
+
+        // One timeout covers all steps, because the control connection sends no keep-alives meanwhile.
+        match timeout(limits::PEER_HANDSHAKE_TIMEOUT, try_join_all(opening)).await {
+            Ok(links) => links,
+            Err(_) => Err(LinkFailure::NotReached {
+                error: "the handshake timed out".to_owned(),
+                found: AddressState::Silent,
+            }),
+        }
+    }
+
+    async fn further_link(&self, number: u8, remote: Remote) -> Result<Link, LinkFailure> {
+        let socket = connection::connect(&self.shared.connector, self.peer, &self.address).await?;
+        let link = self
+            .handshake(ConnectionClass::Bulk(number), socket)
+            .await?;
+        if link.remote != remote {
+            return Err(LinkFailure::Broke(RESTARTED.to_owned()));
+        }
+
+        Ok(link)
     }
 
     /// Sends the handshake request (hello) on a new connection, and checks whether the peer accepts it.
@@ -333,15 +412,16 @@ impl Dialler {
     /// Reports a failed connection to the heartbeat thread, logs it, and stores it in the peer's status. If the peer
     /// rejected this broker's identity, also records that rejection.
     fn report(&mut self, ended: &LinkFailure) {
-        let (text, told) = match ended {
+        let text = ended.text().to_owned();
+        let told = match ended {
             LinkFailure::NotReached {
-                error,
                 found: AddressState::ClosedPort,
-            } => (error.clone(), ReportedLink::ProcessGone),
-            LinkFailure::NotReached { error, .. } => (error.clone(), ReportedLink::Broken),
-            LinkFailure::Refused(refusal) => (refusal.message.clone(), ReportedLink::Broken),
-            LinkFailure::PeerRejected(message) => (message.clone(), ReportedLink::Broken),
-            LinkFailure::Broke(error) => (error.clone(), ReportedLink::Broken),
+                ..
+            } => ReportedLink::ProcessGone,
+            LinkFailure::NotReached { .. }
+            | LinkFailure::Refused(_)
+            | LinkFailure::PeerRejected(_)
+            | LinkFailure::Broke(_) => ReportedLink::Broken,
         };
 
         self.shared.update(self.peer, |state| {
@@ -590,3 +670,6 @@ impl Frames {
         Poll::Ready(true)
     }
 }
+
+/// The error for connections whose handshakes were answered by different processes.
+const RESTARTED: &str = "the other broker restarted while this broker was connecting to it";

@@ -14,10 +14,13 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 /// The versions of the protocol in `peer.proto` that this broker supports. Two brokers use the newest common version.
-const PROTOCOL_VERSIONS: RangeInclusive<u32> = 6..=FIXED_LAYOUT_VERSION;
+const PROTOCOL_VERSIONS: RangeInclusive<u32> = 6..=SEVERAL_BULK_VERSION;
 
 /// The protocol version from which batches of messages have a fixed layout.
 pub(crate) const FIXED_LAYOUT_VERSION: u32 = 7;
+
+/// The protocol version from which a broker accepts several bulk connections from one peer.
+pub(crate) const SEVERAL_BULK_VERSION: u32 = 8;
 
 /// This node's side of a handshake.
 #[derive(Clone, Debug)]

@@ -53,7 +53,7 @@ impl<'a> InboundQueue<'a> {
     /// # Errors
     /// [`Busy`] if the process is stopping.
     pub(crate) async fn submit(&self, mut frame: ShardFrame) -> Result<(), Busy> {
-        if frame.payload_bytes > 0 || self.class == ConnectionClass::Bulk {
+        if frame.payload_bytes > 0 || self.class != ConnectionClass::Control {
             return self.shards.submit_frame(frame).await;
         }
 
@@ -103,7 +103,7 @@ mod tests {
         let room = raftline_engine::limits::INBOX_QUEUED_MAX + limits::PEER_CONTROL_WAITING_MAX;
         assert!((0..room - 1).all(|number| is_ready(queue.submit(numbered(number)))));
         assert!(!is_ready(
-            InboundQueue::new(&shards, ConnectionClass::Bulk)
+            InboundQueue::new(&shards, ConnectionClass::FIRST_BULK)
                 .0
                 .submit(numbered(0))
         ));

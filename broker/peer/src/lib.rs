@@ -1,16 +1,17 @@
 //! The transport between brokers: frames over TCP or TLS.
 //!
-//! Every node opens two connections to every other node: bulk for log entries, and control for votes, replies and
-//! heartbeats. It sends messages only on the connections that it opened. The reverse direction carries only the
-//! handshake's reply and keep-alives. Both ends verify each other's cluster, node id and disk id before the first
-//! message, and every batch names both disk ids again.
+//! Every node opens two kinds of connection to every other node: one or more bulk connections for log entries, and one
+//! control connection for votes, replies and heartbeats. It sends messages only on the connections that it opened. The
+//! reverse direction carries only the handshake's reply and keep-alives. Both ends verify each other's cluster, node id
+//! and disk id before the first message, and every batch names both disk ids again.
 //!
 //! In reading order: this file, `known` (the set of peers), `handshake` (identity checks), `outbox` (send queues),
-//! `wire` (framing), `frame_writer` (writing frames), `dial` (outgoing connections), `accept` (incoming connections),
-//! `convert` and `controller_requests` (protobuf conversion of messages and controller commands), `forwarding` and
-//! `group_requests` (other requests between brokers).
+//! `bulk_routing` (each group's connection), `wire` (framing), `frame_writer` (writing frames), `dial` (outgoing
+//! connections), `accept` (incoming connections), `convert` and `controller_requests` (protobuf conversion of messages
+//! and controller commands), `forwarding` and `group_requests` (other requests between brokers).
 
 mod accept;
+mod bulk_routing;
 pub mod controller_requests;
 mod convert;
 mod delivery;
@@ -48,7 +49,7 @@ use raftline_shard::controller::snapshots;
 use raftline_shard::image::MetadataImage;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
@@ -74,6 +75,8 @@ struct SharedPeers {
     connector: PeerConnector,
     known: Arc<KnownPeers>,
     vacancies: Vacancies,
+    /// The number of this node's shards; 1 until [`Peers::service`] is called.
+    shard_count: AtomicUsize,
     /// Whether any peer has accepted this node since it started.
     was_accepted: AtomicBool,
     /// The latest rejection of this node's identity by a peer.
@@ -154,6 +157,7 @@ impl Peers {
             known,
             vacancies,
             connector,
+            shard_count: AtomicUsize::new(1),
             was_accepted: AtomicBool::new(false),
             refused: watch::Sender::new(None),
             unknown_caller: Notify::new(),
@@ -228,7 +232,8 @@ impl Peers {
         );
     }
 
-    /// Creates the service that handles peers' incoming connections.
+    /// Creates the service that handles peers' incoming connections. Call it before [`Peers::dial`], which divides the
+    /// bulk connections among `shards`.
     #[must_use]
     pub fn service(
         &self,
@@ -238,6 +243,9 @@ impl Peers {
         clock: Clock,
         stop: CancellationToken,
     ) -> PeerService {
+        self.shared
+            .shard_count
+            .store(shards.count(), Ordering::Release);
         PeerService::new(Arc::clone(&self.shared), shards, pulse, view, clock, stop)
     }
 

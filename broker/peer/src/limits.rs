@@ -5,8 +5,17 @@ use std::time::Duration;
 /// The size up to which messages to one peer are combined into a batch. A larger message is sent alone.
 pub const PEER_BATCH_BYTES: u64 = 1 << 20;
 
-/// The maximum bytes of appends queued for one peer. Beyond it, replication to a slow peer pauses.
+/// The maximum bytes of appends queued for one peer, on all its bulk connections together. Beyond it, replication to a
+/// slow peer pauses.
 pub const PEER_BULK_BYTES_MAX: u64 = 32 << 20;
+
+/// The maximum bulk connections from one broker to another. Receivers reject more, so a higher value needs a new
+/// protocol version.
+pub(crate) const PEER_BULK_CONNECTIONS_MAX: u8 = 4;
+
+/// The bulk connections that a broker divides among its peers, though each peer gets at least one. Many peers already
+/// occupy many threads, and further connections would only use up the gRPC listener's connection limit.
+pub(crate) const PEER_BULK_CONNECTIONS_SHARED: usize = 32;
 
 /// The maximum bytes of votes, replies and heartbeats queued for one peer.
 pub const PEER_CONTROL_BYTES_MAX: u64 = 4 << 20;
@@ -45,7 +54,7 @@ pub const PEER_BACKOFF_MAX: Duration = Duration::from_secs(1);
 /// A peer connection that is silent for this long is closed, because the network may have dropped it.
 pub const PEER_PING_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The silence after which the peer connection that carries log entries is closed. It is longer than
+/// The silence after which a peer connection that carries log entries is closed. It is longer than
 /// `PEER_PING_TIMEOUT`, because a slow link must deliver all data in flight, about 10 MiB, within this time.
 pub const PEER_BULK_PING_TIMEOUT: Duration = Duration::from_secs(60);
 

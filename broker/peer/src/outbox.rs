@@ -1,38 +1,43 @@
-//! The send queues. Each peer has two bounded queues, which shard threads fill without blocking. A connection takes
-//! messages out in batches, so that the messages of one event loop iteration are sent together.
+//! The send queues. Each connection has a bounded queue, which shard threads fill without blocking. The connection
+//! takes messages out in batches, so that the messages of one event loop iteration are sent together.
 
+use super::bulk_routing::BulkRouting;
 use super::known::KnownPeers;
 use crate::limits::{
-    PEER_BATCH_BYTES, PEER_BULK_BYTES_MAX, PEER_BULK_PING_TIMEOUT, PEER_CONTROL_BYTES_MAX,
-    PEER_MESSAGE_OVERHEAD_BYTES, PEER_PING_TIMEOUT,
+    PEER_BATCH_BYTES, PEER_BULK_BYTES_MAX, PEER_BULK_CONNECTIONS_MAX, PEER_BULK_PING_TIMEOUT,
+    PEER_CONTROL_BYTES_MAX, PEER_MESSAGE_OVERHEAD_BYTES, PEER_PING_TIMEOUT,
 };
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock};
 use raftline_executor::payload::{PeerBody, PeerMessage, PeerSender, SendOutcome};
 use raftline_proto::ids::NodeId;
 use raftline_proto::time::Monotonic;
 use raftline_raft::types::Message;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 /// The two kinds of peer connection. They are separate so that a vote never waits behind megabytes of entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum ConnectionClass {
-    /// The connection for Raft appends and log resets. Appends without entries use it too, because a new commit index
-    /// that overtook its entries would be rejected.
-    Bulk,
+    /// A connection for Raft appends and log resets, with its number from 0. Appends without entries use it too,
+    /// because a new commit index that overtook its entries would be rejected.
+    Bulk(u8),
     /// The connection for votes, replies and heartbeats.
     Control,
 }
 
 impl ConnectionClass {
+    /// The bulk connection that brokers of every protocol version open.
+    pub(crate) const FIRST_BULK: Self = Self::Bulk(0);
+
     /// Returns how long a connection of this kind may be silent. The timeout is longer on the connection for log
     /// entries, where a ping waits behind all data in flight. A dead host is still detected early, because a timeout on
-    /// the heartbeat connection closes both.
+    /// the heartbeat connection closes all.
     pub(crate) const fn ping_timeout(self) -> Duration {
         match self {
-            Self::Bulk => PEER_BULK_PING_TIMEOUT,
+            Self::Bulk(_) => PEER_BULK_PING_TIMEOUT,
             Self::Control => PEER_PING_TIMEOUT,
         }
     }
@@ -40,77 +45,112 @@ impl ConnectionClass {
     /// Returns the API name under which a connection of this class is authorised and audited.
     pub(crate) const fn method(self) -> &'static str {
         match self {
-            Self::Bulk => "Bulk",
+            Self::Bulk(_) => "Bulk",
             Self::Control => "Control",
-        }
-    }
-
-    const fn of(body: &PeerBody) -> Self {
-        match body {
-            PeerBody::Raft {
-                message: Message::Append { .. } | Message::Reset { .. },
-                ..
-            } => Self::Bulk,
-            PeerBody::Side { entries, .. } if !entries.is_empty() => Self::Bulk,
-            PeerBody::Raft { .. }
-            | PeerBody::Side { .. }
-            | PeerBody::Alive(_)
-            | PeerBody::Leads(_)
-            | PeerBody::Closed { .. }
-            | PeerBody::Applied(_) => Self::Control,
         }
     }
 }
 
-/// A peer's two send queues: one for log entries (bulk), and one for votes, replies and heartbeats (control).
+/// Returns whether a message travels on a bulk connection.
+const fn is_bulk(body: &PeerBody) -> bool {
+    match body {
+        PeerBody::Raft {
+            message: Message::Append { .. } | Message::Reset { .. },
+            ..
+        } => true,
+        PeerBody::Side { entries, .. } => !entries.is_empty(),
+        PeerBody::Raft { .. }
+        | PeerBody::Alive(_)
+        | PeerBody::Leads(_)
+        | PeerBody::Closed { .. }
+        | PeerBody::Applied(_) => false,
+    }
+}
+
+/// A peer's send queues: several for log entries (bulk), and one for votes, replies and heartbeats (control).
 #[derive(Debug)]
 pub(crate) struct PeerQueues {
-    bulk: Arc<PeerQueue>,
+    /// A queue for each possible bulk connection. Those without a connection stay closed.
+    bulk: [Arc<PeerQueue>; PEER_BULK_CONNECTIONS_MAX as usize],
     control: Arc<PeerQueue>,
+    routing: RwLock<BulkRouting>,
 }
 
 impl PeerQueues {
     pub(crate) fn new() -> Self {
-        let queue = |bytes_max| {
+        let queue = |bytes_max, total_bytes| {
             Arc::new(PeerQueue {
                 bytes_max,
+                total_bytes,
                 state: Mutex::default(),
             })
         };
+        let bulk_bytes = Arc::new(AtomicU64::new(0));
+
         Self {
-            bulk: queue(PEER_BULK_BYTES_MAX),
-            control: queue(PEER_CONTROL_BYTES_MAX),
+            bulk: std::array::from_fn(|_| queue(PEER_BULK_BYTES_MAX, Arc::clone(&bulk_bytes))),
+            control: queue(PEER_CONTROL_BYTES_MAX, Arc::new(AtomicU64::new(0))),
+            routing: RwLock::new(BulkRouting::SINGLE),
         }
     }
 
     /// Returns the number of messages dropped because a queue was full.
     pub(crate) fn dropped(&self) -> u64 {
-        [&self.bulk, &self.control]
-            .iter()
-            .map(|queue| queue.state.lock().dropped)
-            .sum()
+        self.all().map(|queue| queue.state.lock().dropped).sum()
     }
 
-    /// Returns the bytes in both queues.
+    /// Returns the bytes in all queues.
     pub(crate) fn bytes(&self) -> u64 {
-        [&self.bulk, &self.control]
-            .iter()
-            .map(|queue| queue.bytes())
-            .sum()
+        self.all().map(|queue| queue.bytes()).sum()
     }
 
-    pub(crate) const fn queue(&self, class: ConnectionClass) -> &Arc<PeerQueue> {
+    pub(crate) fn queue(&self, class: ConnectionClass) -> &Arc<PeerQueue> {
         match class {
-            ConnectionClass::Bulk => &self.bulk,
+            ConnectionClass::Bulk(number) => &self.bulk[usize::from(number)],
             ConnectionClass::Control => &self.control,
         }
+    }
+
+    /// Assigns the Raft groups to new bulk connections. All bulk queues must be closed.
+    pub(crate) fn set_routing(&self, routing: BulkRouting) {
+        *self.routing.write() = routing;
+    }
+
+    #[cfg(test)]
+    pub(crate) fn routing(&self) -> BulkRouting {
+        *self.routing.read()
+    }
+
+    /// Queues a message. Returns its connection if the message was accepted.
+    fn push(&self, message: PeerMessage) -> Option<ConnectionClass> {
+        let (class, outcome) = if is_bulk(&message.body) {
+            // Hold the lock until the message is queued. Otherwise a reconnect could change the routing in between, and
+            // the group's next message could overtake this one on another connection.
+            let routing = self.routing.read();
+            let class = ConnectionClass::Bulk(routing.connection_of(message.group));
+            (class, self.queue(class).push(message))
+        } else {
+            (ConnectionClass::Control, self.control.push(message))
+        };
+
+        match outcome {
+            SendOutcome::Sent => Some(class),
+            SendOutcome::Busy => None,
+        }
+    }
+
+    fn all(&self) -> impl Iterator<Item = &Arc<PeerQueue>> {
+        self.bulk.iter().chain([&self.control])
     }
 }
 
 /// A bounded queue between shard threads and one connection.
 #[derive(Debug)]
 pub(crate) struct PeerQueue {
+    /// The limit on `total_bytes`. A single message may exceed it.
     bytes_max: u64,
+    /// The bytes in this queue and in the others that share its limit, which a peer's bulk queues do.
+    total_bytes: Arc<AtomicU64>,
     state: Mutex<QueueState>,
 }
 
@@ -130,20 +170,11 @@ struct QueueState {
     dropped: u64,
 }
 
-impl QueueState {
-    fn clear(&mut self) -> Option<Waker> {
-        self.queue = VecDeque::new();
-        self.bytes = 0;
-        self.open = false;
-        self.waker.take()
-    }
-}
-
 impl PeerQueue {
     /// Assigns the queue to a new connection, and returns its number. The queue stays closed until [`PeerQueue::open`].
     pub(crate) fn attach(&self) -> u64 {
         let mut state = self.state.lock();
-        let waker = state.clear();
+        let waker = self.clear(&mut state);
         state.connection += 1;
         let connection = state.connection;
         drop(state);
@@ -163,7 +194,7 @@ impl PeerQueue {
     pub(crate) fn close(&self, connection: u64) {
         let mut state = self.state.lock();
         if state.connection == connection {
-            let waker = state.clear();
+            let waker = self.clear(&mut state);
             state.connection += 1;
             drop(state);
             waker.into_iter().for_each(Waker::wake);
@@ -181,7 +212,18 @@ impl PeerQueue {
         if !state.open {
             return SendOutcome::Busy;
         }
-        if state.bytes > 0 && state.bytes + weight > self.bytes_max {
+
+        let grow = |total: u64| {
+            if total > 0 && total + weight > self.bytes_max {
+                None
+            } else {
+                Some(total + weight)
+            }
+        };
+        let reserved = self
+            .total_bytes
+            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, grow);
+        if reserved.is_err() {
             state.dropped += 1;
             return SendOutcome::Busy;
         }
@@ -189,6 +231,15 @@ impl PeerQueue {
         state.bytes += weight;
         state.queue.push_back(message);
         SendOutcome::Sent
+    }
+
+    /// Closes the queue and discards its messages. Returns the connection's waker.
+    fn clear(&self, state: &mut QueueState) -> Option<Waker> {
+        self.total_bytes.fetch_sub(state.bytes, Ordering::Relaxed);
+        state.queue = VecDeque::new();
+        state.bytes = 0;
+        state.open = false;
+        state.waker.take()
     }
 
     fn wake(&self) {
@@ -217,6 +268,7 @@ impl PeerQueue {
         batch.shrink_to(QUEUE_KEPT);
         if state.bytes <= PEER_BATCH_BYTES {
             std::mem::swap(&mut state.queue, batch);
+            self.total_bytes.fetch_sub(state.bytes, Ordering::Relaxed);
             state.bytes = 0;
             return Poll::Ready(true);
         }
@@ -230,6 +282,7 @@ impl PeerQueue {
             batch.extend(state.queue.pop_front());
         }
 
+        self.total_bytes.fetch_sub(batch_bytes, Ordering::Relaxed);
         state.bytes -= batch_bytes;
         if state.queue.is_empty() && state.queue.capacity() > QUEUE_KEPT {
             state.queue = VecDeque::new();
@@ -270,11 +323,10 @@ impl Outbox {
 
     /// Queues a message. Returns the queue's key if the message was accepted.
     fn push(&self, to: NodeId, message: PeerMessage) -> Option<QueueKey> {
-        let class = ConnectionClass::of(&message.body);
-        let outcome = self
+        let class = self
             .peers
-            .with_peer(to, |peer| peer.queues.queue(class).push(message));
-        (outcome == Some(SendOutcome::Sent)).then_some((to, class))
+            .with_peer(to, |peer| peer.queues.push(message))??;
+        Some((to, class))
     }
 }
 
@@ -419,7 +471,7 @@ mod tests {
         let (woken, wakes) = std::sync::mpsc::channel();
         let waker = Waker::from(Arc::new(Woken(woken)));
         let [control, bulk] =
-            [ConnectionClass::Control, ConnectionClass::Bulk].map(|it| peer.queues.queue(it));
+            [ConnectionClass::Control, ConnectionClass::FIRST_BULK].map(|it| peer.queues.queue(it));
         let connection = bulk.attach();
         bulk.open(connection);
         control.open(control.attach());
@@ -465,7 +517,7 @@ mod tests {
     #[test]
     fn messages_leave_in_batches_and_the_queue_is_bounded() {
         let (mut outbox, peer) = outbox();
-        let queue = peer.queues.queue(ConnectionClass::Bulk);
+        let queue = peer.queues.queue(ConnectionClass::FIRST_BULK);
         let connection = queue.attach();
         queue.open(connection);
 
@@ -503,15 +555,58 @@ mod tests {
     }
 
     #[test]
+    fn bulk_queues_share_one_limit() {
+        let (mut outbox, peer) = outbox();
+        peer.queues.set_routing(BulkRouting {
+            connections: 2,
+            shards: 2,
+        });
+        let [even, odd] = [0, 1].map(|number| peer.queues.queue(ConnectionClass::Bulk(number)));
+        even.open(even.attach());
+        odd.open(odd.attach());
+
+        let mut send = |group, bytes: u64| {
+            let message = PeerMessage {
+                group: GroupId(group),
+                ..append(usize::try_from(bytes).unwrap())
+            };
+            outbox.send(PEER, message)
+        };
+
+        let third = PEER_BULK_BYTES_MAX / 3;
+        assert_eq!(send(2, third), SendOutcome::Sent);
+        assert_eq!(send(3, third), SendOutcome::Sent);
+        assert_eq!(send(3, third), SendOutcome::Busy);
+        assert_eq!(even.bytes(), odd.bytes());
+        assert_eq!(
+            peer.queues.bytes(),
+            2 * (third + PEER_MESSAGE_OVERHEAD_BYTES)
+        );
+
+        assert_eq!(taken(even, 1), Some(1));
+        assert_eq!(send(2, PEER_BULK_BYTES_MAX), SendOutcome::Busy);
+        assert_eq!(send(2, 0), SendOutcome::Sent);
+        assert_eq!(taken(even, 1), Some(1));
+
+        odd.close(1);
+        assert_eq!(
+            send(2, PEER_BULK_BYTES_MAX),
+            SendOutcome::Sent,
+            "all bytes were released"
+        );
+        assert_eq!(peer.queues.dropped(), 2);
+    }
+
+    #[test]
     fn votes_do_not_wait_behind_appends() {
         let (mut outbox, peer) = outbox();
-        for class in [ConnectionClass::Bulk, ConnectionClass::Control] {
+        for class in [ConnectionClass::FIRST_BULK, ConnectionClass::Control] {
             let queue = peer.queues.queue(class);
             queue.open(queue.attach());
         }
         outbox.send(PEER, append(0));
         outbox.send(PEER, alive());
-        for class in [ConnectionClass::Bulk, ConnectionClass::Control] {
+        for class in [ConnectionClass::FIRST_BULK, ConnectionClass::Control] {
             assert_eq!(taken(peer.queues.queue(class), 1), Some(1));
         }
     }

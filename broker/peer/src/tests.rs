@@ -1,5 +1,7 @@
 //! Tests of the peer transport over loopback sockets, between brokers and against callers that violate the protocol.
 
+mod bulk_connections;
+
 use super::*;
 use bytes::Bytes;
 use raftline_engine::threads::handle::Submission;
@@ -668,24 +670,35 @@ struct Caller {
 
 impl Caller {
     async fn call(addresses: &Addresses, first: Frame) -> Self {
-        let (from, writer) = TcpStream::connect(&addresses[&NodeId(1)])
-            .await
-            .unwrap()
-            .into_split();
-        let outgoing = wire::SendBuffer::with_preface(outbox::ConnectionClass::Bulk);
-        let mut caller = Self {
-            reader: wire::FrameReader::new(from),
-            writer,
-            outgoing,
-        };
+        Self::call_as(outbox::ConnectionClass::FIRST_BULK, addresses, first).await
+    }
 
+    async fn call_as(class: outbox::ConnectionClass, addresses: &Addresses, first: Frame) -> Self {
+        let mut caller = Self::connect(class, addresses).await;
         caller.send(first).await;
         caller.reader.preface().await.unwrap();
         caller
     }
 
+    /// Connects and queues the preface, without sending it.
+    async fn connect(class: outbox::ConnectionClass, addresses: &Addresses) -> Self {
+        let (from, writer) = TcpStream::connect(&addresses[&NodeId(1)])
+            .await
+            .unwrap()
+            .into_split();
+        Self {
+            reader: wire::FrameReader::new(from),
+            writer,
+            outgoing: wire::SendBuffer::with_preface(class),
+        }
+    }
+
     async fn send(&mut self, frame: Frame) {
         self.outgoing.push_frame(PeerFrame { frame: Some(frame) });
+        self.flush().await;
+    }
+
+    async fn flush(&mut self) {
         std::future::poll_fn(|context| self.outgoing.poll_write(&mut self.writer, context))
             .await
             .unwrap();

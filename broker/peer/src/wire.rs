@@ -23,11 +23,14 @@ use tokio::time::{Instant, Interval, MissedTickBehavior};
 pub const FIRST_BYTE: u8 = 0xb7;
 
 /// Returns the bytes that both sides send first.
-const fn preface(class: ConnectionClass) -> &'static [u8; 8] {
-    match class {
-        ConnectionClass::Bulk => b"\xb7RAFTL1B",
-        ConnectionClass::Control => b"\xb7RAFTL1C",
-    }
+const fn preface(class: ConnectionClass) -> [u8; 8] {
+    let mut bytes = *b"\xb7RAFTL1?";
+    bytes[7] = match class {
+        ConnectionClass::Bulk(0) => b'B',
+        ConnectionClass::Bulk(number) => b'0' + number,
+        ConnectionClass::Control => b'C',
+    };
+    bytes
 }
 
 /// The encoded bytes that wait to be written.
@@ -40,7 +43,7 @@ impl SendBuffer {
     /// Creates a buffer that holds the connection's preface.
     pub(crate) fn with_preface(class: ConnectionClass) -> Self {
         Self {
-            parts: [Bytes::from_static(preface(class))].into(),
+            parts: [Bytes::copy_from_slice(&preface(class))].into(),
         }
     }
 
@@ -175,11 +178,12 @@ impl FrameReader {
     }
 
     pub(crate) async fn preface(&mut self) -> io::Result<ConnectionClass> {
-        let bytes = preface(ConnectionClass::Bulk).len();
+        let bytes = preface(ConnectionClass::Control).len();
         self.fill(bytes).await?;
         let found = self.buffer.split_to(bytes);
-        let mut classes = [ConnectionClass::Bulk, ConnectionClass::Control].into_iter();
-        classes
+        (0..limits::PEER_BULK_CONNECTIONS_MAX)
+            .map(ConnectionClass::Bulk)
+            .chain([ConnectionClass::Control])
             .find(|class| found == preface(*class)[..])
             .ok_or_else(|| {
                 invalid("the other side does not speak Raftline's protocol between brokers")

@@ -69,7 +69,7 @@ async fn frames_are_reassembled_from_pieces_of_any_size() {
 
     for piece_bytes in [1, 7, 4096, 1 << 20] {
         let (mut writing, reading) = duplex(piece_bytes);
-        let mut outgoing = SendBuffer::with_preface(ConnectionClass::Bulk);
+        let mut outgoing = SendBuffer::with_preface(ConnectionClass::FIRST_BULK);
         outgoing.push_frame(hello());
         for size in sizes {
             outgoing.push_keep_alive();
@@ -81,7 +81,7 @@ async fn frames_are_reassembled_from_pieces_of_any_size() {
         );
 
         let mut reader = FrameReader::new(reading);
-        assert_eq!(reader.preface().await.unwrap(), ConnectionClass::Bulk);
+        assert_eq!(reader.preface().await.unwrap(), ConnectionClass::FIRST_BULK);
         assert_eq!(reader.frame().await.unwrap(), hello());
 
         for size in sizes {
