@@ -335,7 +335,11 @@ pub const KEYS: &[Key] = &[
         "Number of threads that process partitions; can be changed on restart [default: one per CPU core, \
          but only one if the machine has two cores]",
     ),
-    one("workers", "N", "2", "Number of network threads"),
+    unset(
+        "workers",
+        "N",
+        "Number of network threads [default: three for every four CPU cores, from 2 to 64]",
+    ),
     Key {
         dev_default: Some("true"),
         ..one(

@@ -77,6 +77,8 @@ pub struct Config {
     pub shards: u32,
     /// The number of network threads.
     pub workers: usize,
+    /// The number of CPU cores that the process may use, within its affinity mask and its cgroup's quota.
+    pub cores: usize,
     /// Whether a topic is created when a client first uses it.
     pub auto_create_topics: bool,
     /// The default partition count of a new topic.
@@ -351,6 +353,8 @@ fn resolve(values: &Values, cores: usize) -> Result<Config, ConfigError> {
     };
 
     let default_shards = u64::try_from(if cores <= 2 { 1 } else { cores }).unwrap_or(1);
+    // With TLS, the network threads use about 70 % of a busy broker's CPU time.
+    let default_workers = (cores as u64 * 3 / 4).clamp(2, 64);
     let replication_max = u64::try_from(REPLICAS_MAX.min(VOTERS_MAX)).unwrap_or(1);
     let security = reader.security(&kafka, &tables, peers.len() > 1 || !join.is_empty())?;
     Ok(Config {
@@ -371,7 +375,8 @@ fn resolve(values: &Values, cores: usize) -> Result<Config, ConfigError> {
             (1..=255).contains(&text.len()).then(|| text.to_owned())
         })?,
         shards: reader.number_or("shards", 1, 256, default_shards)?,
-        workers: reader.number("workers", 1, 256)?,
+        workers: reader.number_or("workers", 1, 256, default_workers)?,
+        cores,
         auto_create_topics: reader
             .required("auto-create-topics", "true or false", |t| t.parse().ok())?,
         default_partitions: reader.number("default-partitions", 1, u64::from(PARTITIONS_MAX))?,

@@ -100,6 +100,21 @@ fn a_flag_wins_over_environment_over_file_over_default() {
     );
 }
 
+#[test]
+fn network_threads_follow_the_cores_unless_they_are_set() {
+    let workers = |flags: &[&str], cores| {
+        let args = [&["raftlined", "--dev"][..], flags].concat();
+        match parse_with(args.into_iter().map(OsString::from), &|_| None, cores).unwrap() {
+            Invocation::Run(config) | Invocation::Check(config) => config.workers,
+            Invocation::Print { listing, .. } => panic!("printed {listing}"),
+        }
+    };
+
+    let defaults = [1, 2, 4, 16, 512].map(|cores| workers(&[], cores));
+    assert_eq!(defaults, [2, 2, 3, 12, 64]);
+    assert_eq!(workers(&["--workers", "1"], 16), 1);
+}
+
 fn listing(args: &[&str], environment: &[(&str, &str)]) -> (String, Option<String>) {
     match parse(args, environment).unwrap() {
         Invocation::Print { listing, refused } => (listing, refused.map(|error| error.to_string())),

@@ -1,4 +1,4 @@
-//! Derives the broker's replica and connection limits from the resources of its machine.
+//! Derives the broker's replica limit, connection limits and background threads from the resources of its machine.
 
 use crate::limits;
 use std::fmt;
@@ -165,6 +165,33 @@ impl Connections {
     }
 }
 
+/// The most threads of each background pool. A pool starts further threads only when it has work for them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct BackgroundThreads {
+    /// The fsync threads. Their number is also that of the direct writes in flight.
+    pub sync: usize,
+    pub open: usize,
+    pub read: usize,
+    pub files: usize,
+    /// The threads that compact ordinary topics. Internal topics have as many again.
+    pub compaction: usize,
+}
+
+impl BackgroundThreads {
+    /// Sizes the pools for a number of CPU cores. Each has a minimum, because its threads mostly wait for the disk.
+    #[must_use]
+    pub fn for_cores(cores: usize) -> Self {
+        let cores = cores.min(COUNTED_CORES_MAX);
+        Self {
+            sync: cores.max(SYNC_THREADS_MIN),
+            open: cores.max(limits::OPEN_THREADS),
+            read: (cores / 2).max(limits::READ_THREADS),
+            files: (cores / 4).max(limits::FILE_THREADS),
+            compaction: (cores / 4).max(limits::COMPACTION_THREADS),
+        }
+    }
+}
+
 fn capacity_for(descriptors: Option<u64>, maps: Option<u64>, disk_bytes: u64) -> Capacity {
     let of_descriptors = |all: u64| {
         (
@@ -190,6 +217,12 @@ fn capacity_for(descriptors: Option<u64>, maps: Option<u64>, disk_bytes: u64) ->
         bound,
     }
 }
+
+/// The number of cores beyond which the background pools stop growing. They all share one disk.
+const COUNTED_CORES_MAX: usize = 32;
+
+/// The size of the pool of fsync threads on a small machine.
+const SYNC_THREADS_MIN: usize = 8;
 
 /// The most descriptors that are set aside for connections and other uses than replicas.
 const RESERVED_DESCRIPTORS_MAX: u64 = 8192;
@@ -283,5 +316,24 @@ mod tests {
             (among(None), among(Some(16))),
             ((1638, 2048, 512), (16, 16, 16))
         );
+    }
+
+    #[test]
+    fn background_threads_follow_the_cores() {
+        let pools = |cores| {
+            let threads = BackgroundThreads::for_cores(cores);
+            [
+                threads.sync,
+                threads.open,
+                threads.read,
+                threads.files,
+                threads.compaction,
+            ]
+        };
+
+        assert_eq!(pools(1), pools(2));
+        assert_eq!(pools(2), [8, 8, 4, 1, 1]);
+        assert_eq!(pools(16), [16, 16, 8, 4, 4]);
+        assert_eq!(pools(256), [32, 32, 16, 8, 8]);
     }
 }

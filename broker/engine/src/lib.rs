@@ -40,6 +40,7 @@ use crate::background::preallocator::{Preallocator, PreallocatorEvent};
 use crate::background::scrubber::{ScrubEvent, Scrubber};
 use crate::background::sync_pool::SyncPool;
 use crate::background::thread_pool::{Queued, ThreadPool};
+use crate::capacity::BackgroundThreads;
 use crate::threads::cold_reads::ColdRead;
 use crate::threads::completion::Completion;
 use crate::threads::handle::Shards;
@@ -65,8 +66,8 @@ pub struct EngineOptions {
     pub clock: Clock,
     /// The configuration of each shard, by shard number.
     pub shards: Vec<ShardConfig>,
-    /// The maximum number of fsync threads.
-    pub sync_threads: usize,
+    /// The sizes of the background thread pools.
+    pub background: BackgroundThreads,
     /// For each shard, how often its file of Raft terms and votes has been opened, according to the data directory's
     /// identity file. A file with a lower count is an old copy; see [`shard_dirs::check_promised`].
     pub promised: Vec<u64>,
@@ -138,7 +139,7 @@ impl Engine {
             data_dir,
             clock,
             shards: configs,
-            sync_threads,
+            background,
             ..
         } = options;
 
@@ -181,7 +182,7 @@ impl Engine {
             let done = move |shard, round, result| {
                 shards.notify(shard, Completion::Synced { round, result })
             };
-            Arc::new(SyncPool::start(sync_threads, Arc::new(done))?)
+            Arc::new(SyncPool::start(background.sync, Arc::new(done))?)
         };
 
         let openers = {
@@ -189,7 +190,7 @@ impl Engine {
             let open = move |(shard, job): (usize, OpenJob<RealDisk>)| {
                 shards.notify(shard, Completion::Opened(Box::new(job.run())));
             };
-            Arc::new(ThreadPool::start("open", limits::OPEN_THREADS, open)?)
+            Arc::new(ThreadPool::start("open", background.open, open)?)
         };
 
         let readers = {
@@ -208,7 +209,7 @@ impl Engine {
                 raftline_common::allocator::trim_thread_arena();
             };
 
-            Arc::new(ThreadPool::start("read", limits::READ_THREADS, read)?)
+            Arc::new(ThreadPool::start("read", background.read, read)?)
         };
 
         let filer = {
@@ -216,7 +217,7 @@ impl Engine {
             let work_on = move |(shard, work): (usize, FileWork<RealDisk>)| {
                 shards.notify(shard, Completion::FilesDone(Box::new(work.run())));
             };
-            Arc::new(ThreadPool::start("files", limits::FILE_THREADS, work_on)?)
+            Arc::new(ThreadPool::start("files", background.files, work_on)?)
         };
 
         let freer = FileReclaimer {
@@ -233,7 +234,7 @@ impl Engine {
             let compact = move |(shard, job): (usize, CompactionJob<RealDisk>)| {
                 shards.notify(shard, Completion::Compacted(Box::new(job.run())));
             };
-            ThreadPool::start(name, limits::COMPACTION_THREADS, compact).map(Arc::new)
+            ThreadPool::start(name, background.compaction, compact).map(Arc::new)
         };
         let compactor = start_compactor("compact")?;
         let internal_compactor = start_compactor("compact-int")?;

@@ -4,9 +4,6 @@ pub(crate) use raftline_engine::limits::LISTING_INTERVAL;
 pub(crate) use raftline_peer::limits::PEER_BACKOFF_MAX;
 use std::time::Duration;
 
-/// The default number of fsync threads. It is also the number of direct writes in flight.
-pub const SYNC_THREADS: usize = 8;
-
 /// The HTTP/2 flow control window of one stream. It fits two batches of the maximum size.
 pub const HTTP2_STREAM_WINDOW_BYTES: u32 = 16 << 20;
 

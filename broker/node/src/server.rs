@@ -9,7 +9,7 @@ use raftline_common::clock::Clock;
 use raftline_config::security::Security;
 use raftline_config::{Config, ProcessRole};
 use raftline_engine::background::clock_file::ClockFile;
-use raftline_engine::capacity::{Connections, RequestedConnections};
+use raftline_engine::capacity::{BackgroundThreads, Connections, RequestedConnections};
 use raftline_engine::view::NodeView;
 use raftline_engine::{Engine, EngineOptions};
 use raftline_executor::resharding::{self, Resharding};
@@ -327,7 +327,7 @@ fn start_engine(
         data_dir: config.data_dir.clone(),
         clock,
         shards: shard_configs(config, identity, boot),
-        sync_threads: limits::SYNC_THREADS,
+        background: BackgroundThreads::for_cores(config.cores),
         promised: identity.shards(),
         copies: config.copies,
         clock_doubt: clock_note.doubt(Clock::boot_wall_time()),
