@@ -38,13 +38,13 @@ use raftline_storage::pages_lost;
 use std::future::pending;
 use std::io::{self, IoSlice};
 use std::net::SocketAddr;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
-use tokio::time::timeout;
+use tokio::time::{Sleep, sleep, timeout};
 
 /// Serves a connection until it ends.
 pub(crate) async fn serve(listener: Arc<ListenerState>, connection: Connection) {
@@ -81,6 +81,7 @@ pub(crate) async fn serve(listener: Arc<ListenerState>, connection: Connection) 
         settled: Vec::new(),
         reader,
         received: BytesMut::new(),
+        buffer_expiry: None,
         answers,
         undecided: Arc::new(Semaphore::new(limits::KAFKA_PIPELINE_MAX)),
         flow: listener.broker.partitions.produce_flow(),
@@ -151,6 +152,8 @@ struct ConnectionReader {
     settled: Vec<QuotaKind>,
     reader: ReadHalf<SecuredConnection>,
     received: BytesMut,
+    /// The timer after which [`read_next_request`] frees `received`.
+    buffer_expiry: Option<Pin<Box<Sleep>>>,
     answers: mpsc::Sender<QueuedResponse>,
     /// The limit on requests in flight. Each request whose response has not completed holds one permit.
     undecided: Arc<Semaphore>,
@@ -242,13 +245,12 @@ impl ConnectionReader {
             }
 
             let begun = !self.received.is_empty();
-            let read = self.reader.read_buf(&mut self.received);
             let read = if begun {
                 timeout(
                     permit
                         .as_ref()
                         .map_or(limits::KAFKA_FRAME_TIMEOUT, ReceiveMemory::read_timeout),
-                    read,
+                    self.reader.read_buf(&mut self.received),
                 )
                 .await
                 .unwrap_or_else(|_| {
@@ -258,7 +260,12 @@ impl ConnectionReader {
                     ))
                 })
             } else {
-                read.await
+                read_next_request(
+                    &mut self.reader,
+                    &mut self.received,
+                    &mut self.buffer_expiry,
+                )
+                .await
             };
 
             match read {
@@ -657,6 +664,25 @@ fn announced(received: &BytesMut) -> usize {
     usize::try_from(size).unwrap_or(0)
 }
 
+/// Reads the first bytes of a request into `received`, which must be empty. If `expiry` passes first, replaces the
+/// buffer with a small one, so that an idle connection does not keep the memory of its largest request.
+async fn read_next_request(
+    reader: &mut (impl AsyncRead + Unpin),
+    received: &mut BytesMut,
+    expiry: &mut Option<Pin<Box<Sleep>>>,
+) -> io::Result<usize> {
+    let timer = expiry.get_or_insert_with(|| Box::pin(sleep(limits::KAFKA_BUFFER_KEPT_TIME)));
+    tokio::select! {
+        biased;
+        read = reader.read_buf(received) => return read,
+        () = timer.as_mut() => {}
+    }
+
+    *expiry = None;
+    *received = BytesMut::with_capacity(limits::KAFKA_IDLE_BUFFER_BYTES);
+    reader.read_buf(received).await
+}
+
 /// Reads ahead by a small amount to detect a disconnect. Returns only when the client is gone.
 async fn wait_for_disconnect(
     reader: &mut ReadHalf<SecuredConnection>,
@@ -773,3 +799,32 @@ async fn write_all(
 
 /// The most slices that Linux accepts in one write (`IOV_MAX`).
 const SLICES_MAX: usize = 1024;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn only_a_waiting_connection_frees_its_receive_buffer() {
+        let (mut client, mut socket) = tokio::io::duplex(64);
+        let mut received = BytesMut::with_capacity(1 << 20);
+        let mut expiry = Some(Box::pin(sleep(Duration::ZERO)));
+
+        client.write_all(b"busy").await.unwrap();
+        let read = read_next_request(&mut socket, &mut received, &mut expiry).await;
+        assert_eq!(read.unwrap(), 4);
+        assert!(received.capacity() >= 1 << 20);
+
+        received.clear();
+        while expiry.is_some() {
+            let reading = read_next_request(&mut socket, &mut received, &mut expiry);
+            assert!(timeout(Duration::from_millis(1), reading).await.is_err());
+        }
+        assert_eq!(received.capacity(), limits::KAFKA_IDLE_BUFFER_BYTES);
+
+        client.write_all(b"next").await.unwrap();
+        let read = read_next_request(&mut socket, &mut received, &mut expiry).await;
+        assert_eq!(read.unwrap(), 4);
+        assert_eq!(&received[..], b"next");
+    }
+}

@@ -72,6 +72,13 @@ pub(crate) const CONNECTION_WAITS_BYTES_MAX: usize = 16 << 20;
 /// large.
 pub const KAFKA_BUFFER_KEPT_BYTES_MAX: usize = 2 << 20;
 
+/// How often a connection that waits for its next request frees its receive buffer. A busy connection allocates a new
+/// one, which is cheaper than restarting a timer for every request.
+pub(crate) const KAFKA_BUFFER_KEPT_TIME: Duration = Duration::from_secs(1);
+
+/// The size of an idle connection's receive buffer. It fits a heartbeat.
+pub(crate) const KAFKA_IDLE_BUFFER_BYTES: usize = 512;
+
 // A principal's share must fit the largest request. The services do not depend on the crate that defines its size.
 const _: () = assert!(
     raftline_services::limits::KAFKA_FRAMES_SHARE_BYTES
