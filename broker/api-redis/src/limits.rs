@@ -19,6 +19,9 @@ pub(crate) const UNRESERVED_BYTES_MAX: usize = 128 << 10;
 /// any value can be stored and published together.
 pub(crate) const TRANSACTION_BYTES_MAX: usize = 2 * COMMAND_BYTES_MAX;
 
+// The smallest budget for commands must fit the largest transaction.
+const _: () = assert!(TRANSACTION_BYTES_MAX == raftline_services::limits::REDIS_INPUT_BYTES_MAX);
+
 /// The most commands of one connection that are executed together.
 pub(crate) const PIPELINE_STEPS_MAX: usize = 1024;
 

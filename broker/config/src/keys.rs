@@ -287,7 +287,8 @@ pub const KEYS: &[Key] = &[
     unset(
         "table-memory",
         "SIZE",
-        "Total memory for the key-value tables (etcd and Redis) on this broker [default: half of the machine's memory]",
+        "Total memory for the key-value tables (etcd and Redis) on this broker [default: a part of \
+         --memory, or else half of the machine's memory]",
     ),
     unset(
         "rack",
@@ -339,6 +340,12 @@ pub const KEYS: &[Key] = &[
         "workers",
         "N",
         "Number of network threads [default: three for every four CPU cores, from 2 to 64]",
+    ),
+    unset(
+        "memory",
+        "SIZE",
+        "Memory that all budgets for requests, responses, queues, tables and the bucket must fit into, at \
+         least about 1GiB. Leave the rest to the page cache [default: every budget has its own default]",
     ),
     Key {
         dev_default: Some("true"),
@@ -801,7 +808,7 @@ pub const KEYS: &[Key] = &[
         "bucket-memory-bytes",
         "SIZE",
         "256MiB",
-        "Memory for uploads, downloads and the cache of records from the bucket",
+        "Memory for uploads, downloads and the cache of records from the bucket. --memory scales the default",
     ),
     one(
         "bucket-cleanup-interval-ms",

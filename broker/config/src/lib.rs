@@ -79,6 +79,8 @@ pub struct Config {
     pub workers: usize,
     /// The number of CPU cores that the process may use, within its affinity mask and its cgroup's quota.
     pub cores: usize,
+    /// The size that all memory budgets must fit into. With `None`, each budget has its default size.
+    pub memory_bytes: Option<u64>,
     /// Whether a topic is created when a client first uses it.
     pub auto_create_topics: bool,
     /// The default partition count of a new topic.
@@ -377,6 +379,7 @@ fn resolve(values: &Values, cores: usize) -> Result<Config, ConfigError> {
         shards: reader.number_or("shards", 1, 256, default_shards)?,
         workers: reader.number_or("workers", 1, 256, default_workers)?,
         cores,
+        memory_bytes: reader.size("memory", 1, 1 << 40)?,
         auto_create_topics: reader
             .required("auto-create-topics", "true or false", |t| t.parse().ok())?,
         default_partitions: reader.number("default-partitions", 1, u64::from(PARTITIONS_MAX))?,

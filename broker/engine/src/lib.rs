@@ -68,6 +68,12 @@ pub struct EngineOptions {
     pub shards: Vec<ShardConfig>,
     /// The sizes of the background thread pools.
     pub background: BackgroundThreads,
+    /// The maximum payload bytes in each shard's inbox.
+    pub inbox_bytes_max: usize,
+    /// The memory for entries that are not yet written to their segments, over all logs.
+    pub tail_bytes_max: u64,
+    /// The memory for records that were read but not yet sent, above which fetches get one batch per partition.
+    pub held_bytes_max: u64,
     /// For each shard, how often its file of Raft terms and votes has been opened, according to the data directory's
     /// identity file. A file with a lower count is an old copy; see [`shard_dirs::check_promised`].
     pub promised: Vec<u64>,
@@ -140,6 +146,9 @@ impl Engine {
             clock,
             shards: configs,
             background,
+            inbox_bytes_max,
+            tail_bytes_max,
+            held_bytes_max,
             ..
         } = options;
 
@@ -170,7 +179,12 @@ impl Engine {
 
         let (senders, receivers): (Vec<_>, Vec<_>) = configs
             .iter()
-            .map(|_| inbox::inbox(InboxBounds::default()))
+            .map(|_| {
+                inbox::inbox(InboxBounds {
+                    bytes_max: inbox_bytes_max,
+                    ..InboxBounds::default()
+                })
+            })
             .unzip();
         let shards = Shards::new(senders);
         let view = Arc::new(NodeView::default());
@@ -351,7 +365,7 @@ impl Engine {
         let files_open =
             usize::try_from(capacity.replicas).unwrap_or(usize::MAX) / configs.len().max(1);
         let tails = TailLimits {
-            budget: TailBudget::new(limits::TAIL_BYTES_MAX),
+            budget: TailBudget::new(tail_bytes_max),
             log_bytes_max: limits::LOG_TAIL_BYTES_MAX,
             direct_bytes_min: limits::DIRECT_BYTES_MIN,
         };
@@ -364,6 +378,7 @@ impl Engine {
                 Executor::new(disk.clone(), &data_dir, config.shard, config.incarnation)?
                     .with_names(Arc::new(move |group| named.name_of(group)))
                     .with_files_max(files_open)
+                    .with_held_bytes_max(held_bytes_max)
                     .with_tails(tails.clone());
             generations.push(executor.state_generation());
             found += executor.recorded();

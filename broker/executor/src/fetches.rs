@@ -67,6 +67,8 @@ pub(crate) struct PendingFetches {
     /// The running and queued fetches from before this replica's latest election as leader, or from before its log was
     /// last opened. Their bounds and high watermark may be stale.
     outdated: BTreeSet<RequestId>,
+    /// The limit that replaces [`limits::READ_BYTES_HELD_MAX`].
+    held_bytes_max: Option<u64>,
 }
 
 impl PendingFetches {
@@ -240,6 +242,13 @@ impl<D: Disk> Executor<D> {
             .collect()
     }
 
+    /// Sets the number of [held bytes](Self::bytes_held) from which a fetch gets only one batch per partition.
+    #[must_use]
+    pub fn with_held_bytes_max(mut self, bytes: u64) -> Self {
+        self.pending_fetches.held_bytes_max = Some(bytes);
+        self
+    }
+
     /// Returns the bytes that all shards have read for clients and that the clients have not received yet.
     pub fn bytes_held(&self) -> u64 {
         self.disk.bytes_held()
@@ -256,7 +265,8 @@ impl<D: Disk> Executor<D> {
     }
 
     fn is_much_held(&self) -> bool {
-        self.disk.bytes_held() >= limits::READ_BYTES_HELD_MAX
+        let bytes_max = self.pending_fetches.held_bytes_max;
+        self.disk.bytes_held() >= bytes_max.unwrap_or(limits::READ_BYTES_HELD_MAX)
     }
 
     fn answer(

@@ -180,6 +180,7 @@ fn run_broker(config: Config, unread: &[String]) -> ExitCode {
                 server::ServeError::Exposed { .. }
                     | server::ServeError::Security(_)
                     | server::ServeError::Bucket(_)
+                    | server::ServeError::Memory(_)
                     | server::ServeError::MissingFeature { .. }
             );
 

@@ -19,6 +19,7 @@ use raftline_proto::ids::{BootId, GroupId, Incarnation};
 use raftline_services::admission::gate::Gate;
 use raftline_services::applications::ApplicationFactories;
 use raftline_services::broker::{Broker, ServiceOptions};
+use raftline_services::budget_sizes::BudgetSizes;
 use raftline_services::cluster::NewTopicDefaults;
 use raftline_services::connection_slots::ListenerSlots;
 use raftline_services::local_node::LocalNode;
@@ -212,6 +213,12 @@ async fn open_and_run(
     remove_addresses(&config);
     config.shards = reshard(&config, &identity, &disk)?;
 
+    // The sizes depend on the final number of shards.
+    let budgets = BudgetSizes::of(&config)?;
+    if let Some(options) = &mut config.bucket {
+        options.memory_bytes = budgets.bucket as u64;
+    }
+
     let pending = readmission::pending(&config, &disk);
 
     let own = StartupContext {
@@ -223,6 +230,7 @@ async fn open_and_run(
         pending: &pending,
         security: &security,
         bucket: bucket.as_ref(),
+        budgets: &budgets,
     };
 
     let clock_note = ClockFile::read(&config.data_dir);
@@ -255,6 +263,7 @@ async fn open_and_run(
 /// the same configuration.
 pub(crate) async fn prepare(config: &Config) -> Result<Security, ServeError> {
     optional_apis::check(config)?;
+    BudgetSizes::of(config)?;
     listeners::check_exposure(config).await?;
     Ok(Security::load(
         config.security.clone(),
@@ -310,6 +319,7 @@ fn start_engine(
         disk,
         boot,
         clock,
+        budgets,
         ..
     }: StartupContext<'_>,
     clock_note: &ClockFile,
@@ -328,6 +338,9 @@ fn start_engine(
         clock,
         shards: shard_configs(config, identity, boot),
         background: BackgroundThreads::for_cores(config.cores),
+        inbox_bytes_max: budgets.inbox,
+        tail_bytes_max: budgets.tails as u64,
+        held_bytes_max: budgets.reads as u64,
         promised: identity.shards(),
         copies: config.copies,
         clock_doubt: clock_note.doubt(Clock::boot_wall_time()),
@@ -393,6 +406,7 @@ struct StartupContext<'a> {
     disk: &'a RealDisk,
     security: &'a Arc<Security>,
     bucket: Option<&'a Arc<dyn Bucket>>,
+    budgets: &'a BudgetSizes,
     boot: BootId,
     clock: Clock,
     /// Whether this broker, or its data directory, is new to an existing cluster and may not be registered yet.
@@ -530,6 +544,7 @@ fn service_options(
         gate: embedding.gate,
         applications: embedding.applications,
         slots: ListenerSlots::new(connections.grpc, connections.kafka, connections.http),
+        budgets: *own.budgets,
         new_topics: NewTopicDefaults {
             auto_create: config.auto_create_topics,
             replication: config.default_replication,
@@ -541,7 +556,7 @@ fn service_options(
         groups: config.groups.clone(),
         transactions: config.transactions,
         tables: TableOptions {
-            memory_bytes: config.tables.memory_bytes,
+            memory_bytes: Some(own.budgets.tables as u64),
             etcd_table: config.tables.etcd_table.clone(),
             etcd_url: addresses.etcd.clone(),
             redis_table: config.tables.redis_table.clone(),

@@ -9,6 +9,7 @@ use super::backups::Backups;
 use super::balancer::BalancerService;
 use super::batches::BatchValidator;
 use super::broker_liveness::BrokerLiveness;
+use super::budget_sizes::BudgetSizes;
 use super::budgets::Budgets;
 use super::clock_trust::ClockTrust;
 use super::cluster::{Cluster, NewTopicDefaults};
@@ -108,6 +109,7 @@ pub struct ServiceOptions {
     /// An optional hook that sees every request and can deny it. Only a program that embeds the broker installs one.
     pub gate: Option<Arc<dyn Gate>>,
     pub slots: ListenerSlots,
+    pub budgets: BudgetSizes,
     pub new_topics: NewTopicDefaults,
     pub groups: GroupsConfig,
     pub transactions: TransactionsConfig,
@@ -141,7 +143,7 @@ impl Broker {
             options.trace_every,
         ));
 
-        let budgets = Arc::new(Budgets::default());
+        let budgets = Arc::new(Budgets::new(options.budgets));
         let forwarder = Arc::new(Forwarder::new(&node));
         let cluster = Arc::new(Cluster::new(&node, &forwarder, options.new_topics));
         let schemas = Arc::new(SchemaRegistry::new(

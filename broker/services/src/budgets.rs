@@ -1,9 +1,11 @@
 //! Limits on the memory that the requests and responses of all connections may hold together.
 
 use super::admission::response_memory::ResponseBudget;
+use super::budget_sizes::BudgetSizes;
 use super::fair_budget::FairBudget;
 use super::tables::shared_responses::SharedResponses;
 use crate::limits;
+use raftline_proto::limits::MESSAGE_BYTES_MAX;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::Semaphore;
@@ -41,54 +43,41 @@ pub struct Budgets {
     pub(crate) fetch_lists: FairBudget,
     /// The memory budget for responses that are being built, or that their clients have not read yet.
     pub responses: Arc<ResponseBudget>,
+    pub(crate) sizes: BudgetSizes,
     /// The number of open subscription streams.
     subscriptions: AtomicU64,
 }
 
-impl Default for Budgets {
-    fn default() -> Self {
+impl Budgets {
+    pub(crate) fn new(sizes: BudgetSizes) -> Self {
+        // One principal's share is a quarter of the budget, but fits the largest request.
+        let by_quarters = |bytes: usize, request_bytes_max: usize| {
+            FairBudget::new(bytes, (bytes / 4).max(request_bytes_max))
+        };
+
         Self {
-            produce: Arc::new(Semaphore::new(limits::PRODUCE_KIBIBYTES_MAX)),
-            kafka_frames: FairBudget::new(
-                limits::KAFKA_FRAME_KIBIBYTES_MAX << 10,
-                limits::KAFKA_FRAMES_SHARE_BYTES,
-            ),
-            grpc_messages: FairBudget::new(
-                limits::GRPC_MESSAGES_BYTES,
-                limits::GRPC_MESSAGES_SHARE_BYTES,
-            ),
-            http_bodies: FairBudget::new(
-                limits::HTTP_BODIES_BYTES,
-                limits::HTTP_BODIES_SHARE_BYTES,
-            ),
-            redis_commands: FairBudget::new(
-                limits::REDIS_COMMANDS_BYTES,
-                limits::REDIS_COMMANDS_SHARE_BYTES,
-            ),
-            redis_buffers: FairBudget::new(
-                limits::REDIS_BUFFERS_BYTES,
-                limits::REDIS_BUFFERS_SHARE_BYTES,
-            ),
-            redis_replies: SharedResponses::new(limits::REDIS_REPLIES_KIBIBYTES),
-            etcd_responses: SharedResponses::new(limits::ETCD_RESPONSES_KIBIBYTES),
+            produce: Arc::new(Semaphore::new(sizes.produce >> 10)),
+            kafka_frames: by_quarters(sizes.kafka_frames, limits::KAFKA_FRAMES_SHARE_BYTES),
+            grpc_messages: by_quarters(sizes.grpc_messages, MESSAGE_BYTES_MAX),
+            http_bodies: by_quarters(sizes.http_bodies, limits::HTTP_BODY_BYTES_MAX),
+            redis_commands: by_quarters(sizes.redis_commands, limits::REDIS_INPUT_BYTES_MAX),
+            redis_buffers: FairBudget::new(sizes.redis_buffers, sizes.redis_buffers / 4),
+            redis_replies: SharedResponses::new(sizes.redis_replies >> 10),
+            etcd_responses: SharedResponses::new(sizes.etcd_responses >> 10),
             watches: FairBudget::new(limits::WATCHES_MAX, limits::WATCHES_SHARE),
-            watch_keys: FairBudget::new(limits::WATCH_KEYS_BYTES, limits::WATCH_KEYS_SHARE_BYTES),
+            watch_keys: FairBudget::new(sizes.watch_keys, sizes.watch_keys / 2),
             read_ahead: Arc::new(Semaphore::new(
-                limits::READ_AHEAD_BYTES / limits::READ_AHEAD_STEP_BYTES,
+                sizes.read_ahead / limits::READ_AHEAD_STEP_BYTES,
             )),
-            lists: FairBudget::new(
-                limits::ORDINARY_LISTS_BYTES,
-                limits::ORDINARY_LISTS_BYTES / 2,
-            ),
-            fetch_lists: FairBudget::new(limits::FETCH_LISTS_BYTES, limits::LISTS_BYTES_MAX),
-            long_lists: FairBudget::new(limits::LONG_LISTS_BYTES, limits::LISTS_BYTES_MAX),
-            responses: ResponseBudget::new(limits::RESPONSES_BYTES, limits::RESPONSES_SHARE_BYTES),
+            lists: FairBudget::new(sizes.lists, sizes.lists / 2),
+            fetch_lists: by_quarters(sizes.fetch_lists, limits::LISTS_BYTES_MAX),
+            long_lists: by_quarters(sizes.long_lists, limits::LISTS_BYTES_MAX),
+            responses: ResponseBudget::new(sizes.responses, limits::RESPONSES_SHARE_BYTES),
+            sizes,
             subscriptions: AtomicU64::new(0),
         }
     }
-}
 
-impl Budgets {
     /// Counts a subscription until the result is dropped.
     pub fn subscribe(&self) -> SubscriptionShare<'_> {
         self.subscriptions.fetch_add(1, Ordering::Relaxed);

@@ -5,7 +5,7 @@
 //!
 //! | purpose | modules |
 //! | --- | --- |
-//! | Building blocks | [`local_node`], [`request`], [`inquiry`], `forward`, [`host`], `fair_budget`, `budgets`, [`connection_slots`] |
+//! | Building blocks | [`local_node`], [`request`], [`inquiry`], `forward`, [`host`], `fair_budget`, [`budget_sizes`], `budgets`, [`connection_slots`] |
 //! | Access control | [`audit`], [`admission`] |
 //! | Cluster metadata | [`cluster`], [`registration`], `partition_reports`, `remote_metadata`, [`schemas`] |
 //! | Records | [`tiering`], [`partitions`], [`batches`], `audit_writer` |
@@ -29,6 +29,7 @@ pub mod balancer;
 pub mod batches;
 pub mod broker;
 pub mod broker_liveness;
+pub mod budget_sizes;
 pub(crate) mod budgets;
 pub(crate) mod clock_trust;
 pub mod cluster;

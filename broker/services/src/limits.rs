@@ -1,8 +1,9 @@
-//! The sizes, counts and timeouts that this crate enforces.
+//! The sizes, counts and timeouts that this crate enforces. The memory budgets that `budget_sizes.rs` names are
+//! defaults, which `--memory` scales.
 
 pub(crate) use raftline_common::limits::READ_BYTES_HELD_MAX;
 pub(crate) use raftline_engine::limits::{
-    INBOX_BYTES_MAX, INBOX_QUEUED_MAX, PRODUCE_KIBIBYTES_MAX,
+    INBOX_BYTES_MAX, INBOX_QUEUED_MAX, PRODUCE_KIBIBYTES_MAX, TAIL_BYTES_MAX,
 };
 pub(crate) use raftline_peer::limits::{
     FORWARD_TIMEOUT, PEER_BULK_BYTES_MAX, PEER_CONTROL_BYTES_MAX,
@@ -157,9 +158,6 @@ pub(crate) const WATCHES_SHARE: usize = 200_000;
 /// The memory for the keys of etcd watches, beyond a short key for each.
 pub(crate) const WATCH_KEYS_BYTES: usize = 32 << 20;
 
-/// The part of [`WATCH_KEYS_BYTES`] that one user may hold while ACLs are enforced.
-pub(crate) const WATCH_KEYS_SHARE_BYTES: usize = 16 << 20;
-
 /// The size limit of the messages that one Redis subscriber has not read. It is disconnected above that.
 pub(crate) const SUBSCRIBER_BACKLOG_BYTES_MAX: usize = 32 << 20;
 
@@ -175,14 +173,11 @@ pub(crate) const FEED_IDLE_POLLS: u32 = 10;
 /// The memory for large Redis commands and transactions that are arriving or being served.
 pub const REDIS_COMMANDS_BYTES: usize = 256 << 20;
 
-/// The part of [`REDIS_COMMANDS_BYTES`] that one user may hold while ACLs are enforced.
-pub const REDIS_COMMANDS_SHARE_BYTES: usize = 64 << 20;
+/// The part of [`REDIS_COMMANDS_BYTES`] that one connection reserves, which fits the largest transaction.
+pub const REDIS_INPUT_BYTES_MAX: usize = 16 << 20;
 
 /// The memory for open Redis transactions and incomplete commands, counted by their current size.
 pub(crate) const REDIS_BUFFERS_BYTES: usize = 128 << 20;
-
-/// The part of [`REDIS_BUFFERS_BYTES`] that one user may hold while ACLs are enforced.
-pub(crate) const REDIS_BUFFERS_SHARE_BYTES: usize = 32 << 20;
 
 /// The memory for replies that Redis clients have not read yet, beyond a small allowance per connection.
 pub const REDIS_REPLIES_KIBIBYTES: usize = 256 << 10;
@@ -226,14 +221,11 @@ pub const INLINE_BATCH_BYTES_MAX: usize = 8 << 10;
 /// request. Each batch counts as at least this many bytes, for the cost of setting up a decompressor.
 pub const INLINE_SETUP_BYTES: usize = 4 << 10;
 
-/// One principal's share of the memory for Kafka requests: one request of the maximum size.
+/// One principal's smallest share of the memory for Kafka requests: one request of the maximum size.
 pub const KAFKA_FRAMES_SHARE_BYTES: usize = 100 << 20;
 
 /// The memory for gRPC messages that are arriving or waiting to be served, over all connections.
 pub const GRPC_MESSAGES_BYTES: usize = 256 << 20;
-
-/// One principal's share of `GRPC_MESSAGES_BYTES`: two messages of the maximum size.
-pub const GRPC_MESSAGES_SHARE_BYTES: usize = 2 * raftline_proto::limits::MESSAGE_BYTES_MAX;
 
 /// The bytes that a gRPC connection may always buffer for request handlers that have not read them yet.
 pub const READ_AHEAD_STEP_BYTES: usize = 1 << 20;
@@ -244,9 +236,6 @@ pub const READ_AHEAD_BYTES: usize = 128 << 20;
 
 /// The memory for the bodies of HTTP requests, over all connections.
 pub const HTTP_BODIES_BYTES: usize = 64 << 20;
-
-/// One principal's share of `HTTP_BODIES_BYTES`: four bodies of the maximum size.
-pub const HTTP_BODIES_SHARE_BYTES: usize = 4 * HTTP_BODY_BYTES_MAX;
 
 /// The memory for responses that are being built or are unread, over all connections and APIs.
 pub const RESPONSES_BYTES: usize = 256 << 20;

@@ -22,12 +22,12 @@ pub mod users;
 pub use linked::LinkedTableError;
 
 use super::cluster::{Cluster, Reason, Refused, TopicError};
-use super::host;
 use super::local_node::LocalNode;
 use super::machines::registry::MachineRegistry;
 use super::machines::router::MachineRouter;
 use super::machines::threads::Pool;
 use super::machines::{MachineFactory, MachineKind};
+use crate::budget_sizes::default_table_bytes;
 use crate::limits::{FORWARDED_ANSWERS_BYTES, TABLE_REQUEST_TIMEOUT};
 use futures_util::FutureExt as _;
 
@@ -112,7 +112,7 @@ impl Tables {
         cluster: &Arc<Cluster>,
     ) -> Self {
         let memory = Arc::new(MemoryBudget::new(
-            options.memory_bytes.unwrap_or(host::usable_memory() / 2),
+            options.memory_bytes.unwrap_or_else(default_table_bytes),
         ));
         let for_etcd = Arc::clone(&memory);
         let for_redis = Arc::clone(&memory);

@@ -25,6 +25,7 @@ pub fn broker(data_dir: &Path) -> Arc<Broker> {
         security: Arc::default(),
         gate: None,
         slots: ListenerSlots::new(1, 1, 1),
+        budgets: <_>::default(),
         new_topics: new_topics(),
         groups: <_>::default(),
         tables: <_>::default(),

@@ -84,7 +84,7 @@ const SUBJECTS: &[(&str, &str)] = &[
     ),
     (
         "Threads and storage",
-        "shards workers data-dir disk direct-io cleanup",
+        "shards workers memory data-dir disk direct-io cleanup",
     ),
     ("Topic defaults", "auto-create default"),
     ("Tables", "table etcd-table redis-table"),

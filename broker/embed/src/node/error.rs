@@ -69,6 +69,7 @@ impl NodeError {
         match error {
             ServeError::Security(_)
             | ServeError::Bucket(_)
+            | ServeError::Memory(_)
             | ServeError::Exposed { .. }
             | ServeError::UnnamedOldPeer { .. } => Self::Config(message),
             ServeError::MissingFeature { feature } => Self::MissingFeature(feature),

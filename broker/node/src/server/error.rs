@@ -7,6 +7,7 @@ use raftline_peer::Rejection;
 use raftline_proto::ids::NodeId;
 use raftline_proto::released_texts;
 use raftline_security::files::FileError;
+use raftline_services::budget_sizes::MemoryTooSmall;
 use raftline_storage::CORRUPTION_ADVICE;
 
 /// The reason why a broker did not start, or had to stop.
@@ -18,6 +19,9 @@ pub enum ServeError {
     /// The number of shards could not be changed.
     #[error(transparent)]
     Resharding(#[from] ShardDirsError),
+    /// The memory budgets do not fit into `--memory`.
+    #[error(transparent)]
+    Memory(#[from] MemoryTooSmall),
     /// The engine failed to start.
     #[error(transparent)]
     Engine(#[from] EngineError),

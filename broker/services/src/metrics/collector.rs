@@ -279,28 +279,23 @@ impl Metrics {
     fn gather_budgets(&self, found: &mut SampleSet) {
         let budgets = &self.sources.budgets;
         for (name, permits, bytes_max, permit_bytes) in [
-            (
-                "produce",
-                &budgets.produce,
-                limits::PRODUCE_KIBIBYTES_MAX << 10,
-                1024,
-            ),
+            ("produce", &budgets.produce, budgets.sizes.produce, 1024),
             (
                 "redis_replies",
                 &budgets.redis_replies.kibibytes,
-                limits::REDIS_REPLIES_KIBIBYTES << 10,
+                budgets.sizes.redis_replies,
                 1024,
             ),
             (
                 "etcd_responses",
                 &budgets.etcd_responses.kibibytes,
-                limits::ETCD_RESPONSES_KIBIBYTES << 10,
+                budgets.sizes.etcd_responses,
                 1024,
             ),
             (
                 "grpc_read_ahead",
                 &budgets.read_ahead,
-                limits::READ_AHEAD_BYTES,
+                budgets.sizes.read_ahead,
                 limits::READ_AHEAD_STEP_BYTES,
             ),
         ] {
@@ -332,7 +327,7 @@ impl Metrics {
         found.budget(
             "inboxes",
             self.shards.queued_bytes() as u64,
-            (self.shards.count() * limits::INBOX_BYTES_MAX) as u64,
+            (self.shards.count() * budgets.sizes.inbox) as u64,
         );
 
         let queued: Vec<u64> = self

@@ -3,7 +3,6 @@
 use super::collector::{OTHERS, SampleSet};
 use super::{Metrics, SampleValue};
 use crate::broker_liveness::PARTITIONS_AT_ONCE;
-use crate::limits;
 use raftline_proto::ids::GroupId;
 use std::cmp::Reverse;
 
@@ -163,7 +162,7 @@ impl Metrics {
         found.budget(
             "reads",
             shards.iter().map(|it| it.read_and_held).max().unwrap_or(0),
-            limits::READ_BYTES_HELD_MAX,
+            self.sources.budgets.sizes.reads as u64,
         );
     }
 

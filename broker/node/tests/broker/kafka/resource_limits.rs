@@ -281,3 +281,23 @@ async fn max_connections_can_exceed_the_default() {
         "the oldest connection was not evicted"
     );
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn scaled_budgets_fit_the_memory_and_admit_the_largest_kafka_request() {
+    let broker = Capped::start(&["--memory", "1200MiB"]).await;
+    create(&mut connect(&broker.grpc).await, "t", 1, &[]).await;
+
+    let http = HttpClient(broker.address(HTTP_ADDRESS_FILE).await);
+    let metrics = http.get("/metrics").await.body;
+    let budget_bytes: f64 = metrics
+        .lines()
+        .filter(|line| line.starts_with("raftline_memory_budget_max_bytes{"))
+        .map(|line| line.rsplit(' ').next().unwrap().parse::<f64>().unwrap())
+        .sum();
+    assert!((8e8..12e8).contains(&budget_bytes), "{budget_bytes}");
+
+    // The batch is invalid, but the request must pass the budgets before the broker can say so.
+    let largest = Bytes::from(vec![1; 100 * MIB - 512]);
+    let produced = broker.kafka().await.produce(9, "t", 0, largest).await;
+    assert_ne!(produced.error_code, 0);
+}
