@@ -78,7 +78,7 @@ groups:
         labels: { severity: warning, job: "raftline" }
         annotations:
           summary: "{{ $labels.instance }} has reached the connection limit of its {{ $labels.door }} API."
-          description: "Look for clients that leave connections open, and limit each client address with `--max-connections-per-address`. Otherwise raise `--max-connections`, whose default is reduced if `ulimit -n` is below 16384."
+          description: "Look for clients that leave connections open, and limit each client address with `--max-connections-per-address`. Otherwise raise `--max-connections`, whose default depends on `ulimit -n` and on the memory."
       - alert: RaftlineCertificateExpiring
         expr: "raftline_certificate_expiry_timestamp_seconds{job=\"raftline\"} - time() < 14 * 86400"
         for: 10m

@@ -737,8 +737,8 @@ pub const KEYS: &[Key] = &[
             "max-connections",
             "[LISTENER=]N",
             "Maximum number of connections per listener. LISTENER=N applies to one listener: GRPC, HTTP, \
-             ETCD-V3, REDIS-RESP or the name of a --kafka listener [default: up to 2048, depending on \
-             ulimit -n]",
+             ETCD-V3, REDIS-RESP or the name of a --kafka listener [default: depends on ulimit -n and \
+             on the memory]",
         )
     },
     Key {

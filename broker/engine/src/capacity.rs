@@ -3,7 +3,10 @@
 use crate::limits;
 use std::fmt;
 use std::io;
+use std::os::fd::RawFd;
 use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// The number of replicas that this broker can hold, and the resource that limits it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,7 +54,7 @@ impl fmt::Display for Bound {
 /// # Errors
 /// Fails if the size of the disk cannot be read.
 pub fn of_this_process(data_dir: &Path) -> io::Result<Capacity> {
-    let descriptors = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
+    let descriptors = descriptor_limit();
     let maps = raftline_platform::memory_maps_max();
     let disk = rustix::fs::statvfs(data_dir)?;
     Ok(capacity_for(
@@ -61,8 +64,74 @@ pub fn of_this_process(data_dir: &Path) -> io::Result<Capacity> {
     ))
 }
 
-/// The connection limit of each API. By default, connections may use just over half of the file descriptors that are
-/// not set aside for replicas. Clients alone can therefore never use up all descriptors.
+/// The file descriptors that connections and logs share.
+///
+/// A log can close its files and open them again, but a connection cannot. So the logs keep fewer files open as the
+/// connections grow. The default [`Connections`] leave them at least a tenth of the descriptors.
+#[derive(Debug)]
+pub struct SharedDescriptors {
+    limit: usize,
+    /// The open files that the logs may have while connections do not need the descriptors.
+    log_files_max: usize,
+    connections: AtomicUsize,
+}
+
+/// One connection's descriptor, which counts against [`SharedDescriptors`] until it is dropped.
+#[derive(Debug)]
+pub struct CountedDescriptor(Arc<SharedDescriptors>);
+
+impl SharedDescriptors {
+    /// Shares `limit` descriptors, where `None` means no limit. The logs get at most one file per possible replica, and
+    /// those with many readers borrow the files of the others.
+    #[must_use]
+    pub fn new(limit: Option<u64>, replicas: u32) -> Arc<Self> {
+        Arc::new(Self {
+            limit: limit
+                .and_then(|all| usize::try_from(all).ok())
+                .unwrap_or(usize::MAX),
+            log_files_max: replicas as usize,
+            connections: AtomicUsize::new(0),
+        })
+    }
+
+    /// Counts a connection until the result is dropped.
+    #[must_use]
+    pub fn count_connection(self: &Arc<Self>) -> CountedDescriptor {
+        self.connections.fetch_add(1, Ordering::Relaxed);
+        CountedDescriptor(Arc::clone(self))
+    }
+
+    /// Returns how many files the logs of all shards may keep open now. The last eighth of the descriptors is left for
+    /// other uses.
+    #[must_use]
+    pub fn log_files(&self) -> usize {
+        // The result changes in steps, because each decrease makes the shards count their files.
+        let step = (self.limit / 128).clamp(1, 1024);
+        let connections = self
+            .connections
+            .load(Ordering::Relaxed)
+            .next_multiple_of(step);
+
+        let unused = (self.limit - self.limit / 8).saturating_sub(connections);
+        unused.max(self.limit / 16).min(self.log_files_max)
+    }
+
+    /// Returns whether a new descriptor shows that less than a sixteenth of the limit is free. The system always hands
+    /// out the lowest free number.
+    #[must_use]
+    pub fn is_among_last(&self, descriptor: RawFd) -> bool {
+        usize::try_from(descriptor).is_ok_and(|number| number >= self.limit - self.limit / 16)
+    }
+}
+
+impl Drop for CountedDescriptor {
+    fn drop(&mut self) {
+        self.0.connections.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+/// The connection limit of each API. The gRPC and HTTP limits fit into the descriptors that are set aside from the
+/// replicas. Kafka's can also take [those of the logs](SharedDescriptors).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Connections {
     /// The connection limit of the gRPC listener, which serves other brokers, native clients and the CLI.
@@ -82,13 +151,17 @@ pub struct RequestedConnections {
 }
 
 impl Connections {
-    /// Returns the default connection limits for this process's descriptor limit, raised to the `requested` values as
-    /// far as the descriptors allow.
+    /// Returns the default connection limits for this process's descriptor limit and the broker's memory, raised to the
+    /// `requested` values as far as the descriptors allow.
     #[must_use]
-    pub fn of_this_process(requested: &RequestedConnections) -> Self {
-        let descriptors = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
-        let default = Self::defaults_for(descriptors);
-        let wanted = Self::defaults_for(descriptors).raised_to(requested);
+    pub fn of_this_process(requested: &RequestedConnections, memory_bytes: u64) -> Self {
+        let descriptors = descriptor_limit();
+        let mut default = Self::defaults_for(descriptors);
+        if requested.kafka.contains(&None) {
+            default = default.with_shared_descriptors(descriptors, memory_bytes);
+        }
+
+        let wanted = default.raised_to(requested);
         let Some(descriptors) = descriptors.and_then(|all| usize::try_from(all).ok()) else {
             return wanted;
         };
@@ -147,6 +220,22 @@ impl Connections {
         }
     }
 
+    /// Raises the Kafka limit to about half of all descriptors, as far as the memory allows. A process with few
+    /// descriptors keeps its limit, because its logs have none to spare.
+    fn with_shared_descriptors(self, descriptors: Option<u64>, memory_bytes: u64) -> Self {
+        let by_descriptors = descriptors.map_or(u64::MAX, |all| {
+            let half = (all / 2).next_multiple_of(1024);
+            half.min(all.saturating_sub(RESERVED_DESCRIPTORS_MAX))
+        });
+        let by_memory = memory_bytes / KAFKA_CONNECTION_BYTES;
+        let count = usize::try_from(by_descriptors.min(by_memory)).unwrap_or(usize::MAX);
+
+        Self {
+            kafka: count.min(KAFKA_CONNECTIONS_MAX).max(self.kafka),
+            ..self
+        }
+    }
+
     fn defaults_for(descriptors: Option<u64>) -> Self {
         let apart = descriptors.map_or(RESERVED_DESCRIPTORS_MAX, |all| {
             (all / 2).min(RESERVED_DESCRIPTORS_MAX)
@@ -192,6 +281,11 @@ impl BackgroundThreads {
     }
 }
 
+/// Returns this process's limit on file descriptors, if it has one.
+pub(crate) fn descriptor_limit() -> Option<u64> {
+    rustix::process::getrlimit(rustix::process::Resource::Nofile).current
+}
+
 fn capacity_for(descriptors: Option<u64>, maps: Option<u64>, disk_bytes: u64) -> Capacity {
     let of_descriptors = |all: u64| {
         (
@@ -229,6 +323,13 @@ const RESERVED_DESCRIPTORS_MAX: u64 = 8192;
 
 /// The lowest connection limit of an API. Fewer connections would lock out a small cluster's brokers and its operator.
 const CONNECTIONS_MIN: usize = 16;
+
+/// The highest default limit on Kafka connections. At the limit, each new connection scans all others for an idle one.
+const KAFKA_CONNECTIONS_MAX: usize = 65_536;
+
+/// The memory that a busy Kafka connection may hold outside the budgets: a small request, and its allowance for
+/// responses.
+const KAFKA_CONNECTION_BYTES: u64 = 192 << 10;
 
 /// The gRPC connections allowed for other brokers, which do not count against `--max-connections`.
 const PEER_CONNECTIONS: usize = 1024;
@@ -335,5 +436,52 @@ mod tests {
         assert_eq!(pools(2), [8, 8, 4, 1, 1]);
         assert_eq!(pools(16), [16, 16, 8, 4, 4]);
         assert_eq!(pools(256), [32, 32, 16, 8, 8]);
+    }
+
+    #[test]
+    fn kafka_connections_follow_descriptors_and_memory() {
+        let kafka = |descriptors: u64, memory_mib: u64| {
+            Connections::defaults_for(Some(descriptors))
+                .with_shared_descriptors(Some(descriptors), memory_mib << 20)
+                .kafka
+        };
+
+        assert_eq!(kafka(1024, 65_536), 170);
+        assert_eq!(kafka(20_000, 2048), 10_240);
+        assert_eq!(kafka(20_000, 1024), 5461);
+        assert_eq!(kafka(20_000, 128), 2048);
+        assert_eq!(kafka(1 << 20, 65_536), KAFKA_CONNECTIONS_MAX);
+    }
+
+    #[test]
+    fn logs_yield_descriptors_to_connections_and_get_them_back() {
+        let replicas = capacity_for(Some(20_000), None, 1 << 40).replicas;
+        let shared = SharedDescriptors::new(Some(20_000), replicas);
+        assert_eq!((replicas, shared.log_files()), (11_808, 11_808));
+
+        let mut open: Vec<_> = (0..10_000).map(|_| shared.count_connection()).collect();
+        assert!((7000..=7500).contains(&shared.log_files()));
+
+        open.truncate(5000);
+        assert_eq!(shared.log_files(), 11_808);
+        assert!(!shared.is_among_last(18_749) && shared.is_among_last(18_750));
+    }
+
+    #[test]
+    fn default_connections_leave_the_logs_a_tenth_of_the_descriptors() {
+        for all in (256..70_000_usize).step_by(509) {
+            let limit = Some(all as u64);
+            let Connections { grpc, kafka, http } =
+                Connections::defaults_for(limit).with_shared_descriptors(limit, u64::MAX);
+
+            // Connections that have not authenticated yet have a limit of their own.
+            let with_pending = |count: usize| count + (count / 4).clamp(16, 1024);
+            let connections = with_pending(grpc) + with_pending(kafka) + with_pending(http);
+            let shared = SharedDescriptors::new(limit, u32::MAX);
+            shared.connections.store(connections, Ordering::Relaxed);
+
+            assert!(shared.log_files() >= all / 10, "{all}");
+            assert!(shared.log_files() + connections <= all - all / 8, "{all}");
+        }
     }
 }

@@ -40,7 +40,7 @@ use crate::background::preallocator::{Preallocator, PreallocatorEvent};
 use crate::background::scrubber::{ScrubEvent, Scrubber};
 use crate::background::sync_pool::SyncPool;
 use crate::background::thread_pool::{Queued, ThreadPool};
-use crate::capacity::BackgroundThreads;
+use crate::capacity::{BackgroundThreads, SharedDescriptors};
 use crate::threads::cold_reads::ColdRead;
 use crate::threads::completion::Completion;
 use crate::threads::handle::Shards;
@@ -126,6 +126,7 @@ pub struct Engine {
     scrubber: Scrubber,
     _disk_probe: DiskProbe,
     drained: mpsc::UnboundedReceiver<usize>,
+    descriptors: Arc<SharedDescriptors>,
     generations: Vec<u64>,
     recorded: u64,
     reserve_bytes: u64,
@@ -361,9 +362,8 @@ impl Engine {
         let disk_probe = DiskProbe::start(&data_dir, Arc::clone(&busy), clock, Arc::clone(&view))?;
         let mut threads = Vec::with_capacity(configs.len());
 
-        // The budget is one file per possible replica. Logs with many readers borrow the unused share.
-        let files_open =
-            usize::try_from(capacity.replicas).unwrap_or(usize::MAX) / configs.len().max(1);
+        let descriptors = SharedDescriptors::new(capacity::descriptor_limit(), capacity.replicas);
+        let files_open = descriptors.log_files() / configs.len().max(1);
         let tails = TailLimits {
             budget: TailBudget::new(tail_bytes_max),
             log_bytes_max: limits::LOG_TAIL_BYTES_MAX,
@@ -428,6 +428,7 @@ impl Engine {
             scrubber,
             _disk_probe: disk_probe,
             drained,
+            descriptors,
             generations,
             recorded: found,
             reserve_bytes,
@@ -450,6 +451,12 @@ impl Engine {
     #[must_use]
     pub const fn view(&self) -> &Arc<NodeView> {
         &self.view
+    }
+
+    /// Returns the descriptors against which the caller must count its connections.
+    #[must_use]
+    pub const fn descriptors(&self) -> &Arc<SharedDescriptors> {
+        &self.descriptors
     }
 
     /// Returns how often each shard's file of Raft terms and votes has been opened. The caller must save these counts

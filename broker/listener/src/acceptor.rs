@@ -8,6 +8,7 @@ use raftline_services::connection_slots::{ConnectionSlot, ConnectionSlots};
 use std::future::poll_fn;
 use std::io;
 use std::net::SocketAddr;
+use std::os::fd::AsRawFd;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -24,7 +25,7 @@ pub struct Incoming {
     slots: Arc<ConnectionSlots>,
     /// Whether new connections start out unauthenticated, because the listener requires TLS or a login.
     starts_pending: bool,
-    /// A delay after an accept error that would recur on an immediate retry.
+    /// A delay after an accept error that would recur on an immediate retry, or while few descriptors are left.
     pause: Option<Pin<Box<Sleep>>>,
     /// True if the last accept failed for lack of resources.
     starved: bool,
@@ -130,6 +131,11 @@ impl Stream for Incoming {
                             "this broker accepts new connections again: the earlier failure to \
                             accept them is over"
                         );
+                    }
+
+                    // The logs need time to close files, so a burst of clients could take the last descriptors.
+                    if self.slots.is_short_of_descriptors(stream.as_raw_fd()) {
+                        self.pause = Some(Box::pin(tokio::time::sleep(limits::ACCEPT_PAUSE)));
                     }
                     if let Some(connection) = self.admit(stream) {
                         return Poll::Ready(Some(Ok(connection)));

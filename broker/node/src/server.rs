@@ -22,6 +22,7 @@ use raftline_services::broker::{Broker, ServiceOptions};
 use raftline_services::budget_sizes::BudgetSizes;
 use raftline_services::cluster::NewTopicDefaults;
 use raftline_services::connection_slots::ListenerSlots;
+use raftline_services::host;
 use raftline_services::local_node::LocalNode;
 use raftline_services::registration::{self, Addresses};
 use raftline_services::request::{ETCD, GRPC, HTTP, REDIS};
@@ -463,7 +464,16 @@ async fn run(
         }
     }
 
-    let options = service_options(config, own, embedding, &told);
+    let connections = connection_limits(config);
+    log_resources(config, own.budgets, connections);
+
+    let slots = ListenerSlots::new(
+        connections.grpc,
+        connections.kafka,
+        connections.http,
+        engine.descriptors(),
+    );
+    let options = service_options(config, own, embedding, &told, slots);
     let broker = Arc::new(Broker::new(
         local_node(own, peers, engine, &stop),
         options,
@@ -536,14 +546,14 @@ fn service_options(
     own: StartupContext<'_>,
     embedding: Embedding,
     addresses: &Ready,
+    slots: ListenerSlots,
 ) -> ServiceOptions {
-    let connections = connection_limits(config);
     ServiceOptions {
         security: Arc::clone(own.security),
         bucket: config.bucket.clone().zip(own.bucket.cloned()),
         gate: embedding.gate,
         applications: embedding.applications,
-        slots: ListenerSlots::new(connections.grpc, connections.kafka, connections.http),
+        slots,
         budgets: *own.budgets,
         new_topics: NewTopicDefaults {
             auto_create: config.auto_create_topics,
@@ -587,7 +597,7 @@ fn local_node(
     }
 }
 
-/// Computes the connection limits from the file descriptor limit and `--max-connections`.
+/// Computes the connection limits from the file descriptor limit, the memory and `--max-connections`.
 fn connection_limits(config: &Config) -> Connections {
     let limits = &config.security.connections.count;
     let of = |listener: &str| limits.get(listener).or_else(|| limits.get("")).copied();
@@ -603,11 +613,14 @@ fn connection_limits(config: &Config) -> Connections {
 
     let etcd = config.tables.etcd.as_ref().and_then(|_| of(ETCD));
     let grpc = of(GRPC).into_iter().chain(etcd).reduce(u32::saturating_add);
-    Connections::of_this_process(&RequestedConnections {
+    let requested = RequestedConnections {
         grpc,
         kafka,
         http: of(HTTP),
-    })
+    };
+
+    let memory_bytes = config.memory_bytes.unwrap_or_else(host::usable_memory);
+    Connections::of_this_process(&requested, memory_bytes)
 }
 
 /// Waits until this broker's replica of the metadata group has loaded its log. The rest of the broker sees that
@@ -716,6 +729,25 @@ fn shard_configs(config: &Config, identity: &Identity, boot: BootId) -> Vec<Shar
     };
 
     (0..config.shards).map(shard).collect()
+}
+
+fn log_resources(config: &Config, budgets: &BudgetSizes, connections: Connections) {
+    let background = BackgroundThreads::for_cores(config.cores);
+    tracing::info!(
+        cores = config.cores,
+        network_threads = config.workers,
+        sync_threads = background.sync,
+        open_threads = background.open,
+        read_threads = background.read,
+        file_threads = background.files,
+        compaction_threads = background.compaction,
+        kafka_connections = connections.kafka,
+        grpc_connections = connections.grpc,
+        http_connections = connections.http,
+        budgets_bytes = budgets.total(config),
+        tables_bytes = budgets.tables,
+        "sized the threads, connection limits and memory budgets for this machine"
+    );
 }
 
 fn log_start(

@@ -7,7 +7,9 @@
 use crate::limits;
 use crate::limits::{PENDING_AGE_MIN, PENDING_CONNECTIONS};
 use parking_lot::Mutex;
+use raftline_engine::capacity::{CountedDescriptor, SharedDescriptors};
 use raftline_engine::telemetry::counters::Count;
+use std::os::fd::RawFd;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::task::{Context, Waker};
@@ -24,12 +26,24 @@ pub struct ListenerSlots {
 }
 
 impl ListenerSlots {
-    /// Creates pools with these limits on established connections.
-    pub fn new(grpc: usize, kafka: usize, http: usize) -> Self {
+    /// Creates pools with these limits on established connections. Every connection counts against `descriptors`.
+    pub fn new(
+        grpc: usize,
+        kafka: usize,
+        http: usize,
+        descriptors: &Arc<SharedDescriptors>,
+    ) -> Self {
+        let counted = |slots: ConnectionSlots| {
+            Arc::new(ConnectionSlots {
+                descriptors: Arc::clone(descriptors),
+                ..slots
+            })
+        };
+
         Self {
-            grpc: Arc::new(ConnectionSlots::new(grpc)),
-            kafka: Arc::new(ConnectionSlots::new(kafka)),
-            http: Arc::new(ConnectionSlots::with_idle_min(http, limits::HTTP_IDLE_MIN)),
+            grpc: counted(ConnectionSlots::new(grpc)),
+            kafka: counted(ConnectionSlots::new(kafka)),
+            http: counted(ConnectionSlots::with_idle_min(http, limits::HTTP_IDLE_MIN)),
         }
     }
 
@@ -48,6 +62,7 @@ impl ListenerSlots {
 pub struct ConnectionSlots {
     established: SlotPool,
     pending: SlotPool,
+    descriptors: Arc<SharedDescriptors>,
     refused: Count,
     /// When a connection was last refused.
     last_refusal: Mutex<Option<Instant>>,
@@ -69,6 +84,7 @@ pub struct ConnectionSlot {
     /// The connection limit that this connection will count against once it has authenticated. `None` after
     /// authentication.
     pending_in: Option<Arc<ConnectionSlots>>,
+    _descriptor: CountedDescriptor,
 }
 
 #[derive(Debug)]
@@ -95,6 +111,7 @@ impl ConnectionSlots {
         Self {
             established: SlotPool::new(count, idle_min),
             pending: SlotPool::new(pending, idle_min.min(PENDING_AGE_MIN)),
+            descriptors: SharedDescriptors::new(None, 0),
             refused: Count::default(),
             last_refusal: Mutex::default(),
         }
@@ -106,6 +123,7 @@ impl ConnectionSlots {
         Some(ConnectionSlot {
             holder: self.take_from(&self.established)?,
             pending_in: None,
+            _descriptor: self.descriptors.count_connection(),
         })
     }
 
@@ -115,7 +133,13 @@ impl ConnectionSlots {
         Some(ConnectionSlot {
             holder: self.take_from(&self.pending)?,
             pending_in: Some(Arc::clone(self)),
+            _descriptor: self.descriptors.count_connection(),
         })
+    }
+
+    /// Returns whether the descriptor of a new connection shows that the process has few left.
+    pub fn is_short_of_descriptors(&self, accepted: RawFd) -> bool {
+        self.descriptors.is_among_last(accepted)
     }
 
     fn take_from(&self, pool: &SlotPool) -> Option<Arc<SlotState>> {
@@ -294,5 +318,20 @@ mod tests {
             "a recently active connection is not evicted"
         );
         assert!(places.refused_within(Duration::MAX) && !places.refused_within(Duration::ZERO));
+    }
+
+    #[test]
+    fn connections_of_every_api_count_against_the_shared_descriptors() {
+        let descriptors = SharedDescriptors::new(Some(64), 64);
+        let slots = ListenerSlots::new(1, 1, 1, &descriptors);
+        let unused = descriptors.log_files();
+
+        let mut pending = slots.kafka.take_pending().unwrap();
+        let others = [slots.grpc.take().unwrap(), slots.http.take().unwrap()];
+        assert!(pending.promote());
+        assert_eq!(descriptors.log_files(), unused - 3);
+
+        drop((pending, others));
+        assert_eq!(descriptors.log_files(), unused);
     }
 }

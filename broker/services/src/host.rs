@@ -61,7 +61,7 @@ pub fn cpu_time() -> std::time::Duration {
 }
 
 /// Returns the machine's memory in bytes, or the cgroup's limit if that is lower.
-pub(crate) fn usable_memory() -> u64 {
+pub fn usable_memory() -> u64 {
     let total = raftline_platform::total_memory();
     match memory_limit() {
         0 => total,

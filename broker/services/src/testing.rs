@@ -5,6 +5,7 @@ use super::cluster::NewTopicDefaults;
 use super::connection_slots::ListenerSlots;
 use super::local_node::LocalNode;
 use raftline_common::clock::Clock;
+use raftline_engine::capacity::SharedDescriptors;
 use raftline_engine::threads::handle::Shards;
 use raftline_engine::threads::inbox::{InboxBounds, inbox};
 use raftline_identity::Identity;
@@ -24,7 +25,7 @@ pub fn broker(data_dir: &Path) -> Arc<Broker> {
         transactions: <_>::default(),
         security: Arc::default(),
         gate: None,
-        slots: ListenerSlots::new(1, 1, 1),
+        slots: ListenerSlots::new(1, 1, 1, &SharedDescriptors::new(None, 0)),
         budgets: <_>::default(),
         new_topics: new_topics(),
         groups: <_>::default(),

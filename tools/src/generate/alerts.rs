@@ -175,8 +175,8 @@ const ALERTS: &[Alert] = &[
         severity: WARNING,
         summary: "{{ $labels.instance }} has reached the connection limit of its {{ $labels.door }} API.",
         remedy: "Look for clients that leave connections open, and limit each client address with \
-            `--max-connections-per-address`. Otherwise raise `--max-connections`, whose default is reduced if \
-            `ulimit -n` is below 16384.",
+            `--max-connections-per-address`. Otherwise raise `--max-connections`, whose default depends on \
+            `ulimit -n` and on the memory.",
     },
     Alert {
         name: "CertificateExpiring",

@@ -301,3 +301,27 @@ async fn scaled_budgets_fit_the_memory_and_admit_the_largest_kafka_request() {
     let produced = broker.kafka().await.produce(9, "t", 0, largest).await;
     assert_ne!(produced.error_code, 0);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_default_limit_admits_thousands_of_small_idle_connections() {
+    const CONNECTIONS: usize = 3000;
+
+    crate::common::raise_descriptor_limit();
+    let broker = Capped::start(&[]).await;
+    assert!(broker.kafka().await.is_served().await);
+    let before_mib = broker.peak_mib();
+
+    let mut open = Vec::new();
+    for number in 0..CONNECTIONS {
+        open.push(broker.kafka().await);
+        assert!(open[number].is_served().await, "connection {number}");
+    }
+
+    broker
+        .assert_peak_below(before_mib + CONNECTIONS * 32 / 1024)
+        .await;
+    assert!(
+        open[0].is_served().await,
+        "the oldest connection was not evicted"
+    );
+}
