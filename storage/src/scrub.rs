@@ -18,18 +18,12 @@ use std::path::{Path, PathBuf};
 pub struct Scrub<D: Disk> {
     disk: D,
     groups_dir: PathBuf,
-    /// The Raft groups whose logs the current checksum scan still has to verify, in ascending order. `None` between
-    /// scans.
+    /// The Raft groups whose logs the current checksum scan has not begun, in ascending order. `None` between scans.
     groups: Option<VecDeque<GroupId>>,
-    /// The position that the checksum scan has reached in the log that it is verifying.
-    place: ScrubPoint,
-}
-
-/// The position of the checksum scan within one log: a segment number, and the file offset of the next entry to check.
-/// If that segment no longer exists, the scan continues with the next one.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct ScrubPoint {
-    sequence: u64,
+    /// The files that are left of the current log, in ascending order. The log is listed once per scan, so a log that
+    /// grows faster than it is verified cannot keep the scan from the others.
+    files: VecDeque<(GroupId, u64)>,
+    /// The offset of the next entry to verify in the first of `files`.
     at: u64,
 }
 
@@ -63,7 +57,8 @@ impl<D: Disk> Scrub<D> {
             disk,
             groups_dir,
             groups: None,
-            place: ScrubPoint::default(),
+            files: VecDeque::new(),
+            at: 0,
         }
     }
 
@@ -81,13 +76,14 @@ impl<D: Disk> Scrub<D> {
     /// # Errors
     /// Fails if a directory cannot be listed, usually for lack of descriptors. The next step retries.
     pub fn step(&mut self, bytes_max: u64) -> io::Result<Scrubbed> {
-        let Some((group, ScrubPoint { sequence, at })) = self.next_file()? else {
+        let Some((group, sequence)) = self.next_file()? else {
             return Ok(Scrubbed {
                 is_end: true,
                 ..Scrubbed::default()
             });
         };
 
+        let at = self.at;
         let path = self.group_dir(group).join(file_name(sequence));
         let result = self
             .disk
@@ -99,22 +95,22 @@ impl<D: Disk> Scrub<D> {
             Err(_) => (0, Ended::At(at)),
         };
 
-        let (place, suspect) = match ended {
-            Ended::Not { next } => (ScrubPoint { sequence, at: next }, None),
-            Ended::At(at) => (
-                ScrubPoint {
-                    sequence: sequence + 1,
-                    at: 0,
-                },
+        let suspect = match ended {
+            Ended::Not { next } => {
+                self.at = next;
+                None
+            }
+            Ended::At(at) => {
+                self.files.pop_front();
+                self.at = 0;
                 Some(Suspect {
                     group,
                     sequence,
                     at,
-                }),
-            ),
+                })
+            }
         };
 
-        self.place = place;
         Ok(Scrubbed {
             bytes,
             suspect,
@@ -122,8 +118,8 @@ impl<D: Disk> Scrub<D> {
         })
     }
 
-    /// Returns the position at which to continue, or `None` after the last file.
-    fn next_file(&mut self) -> io::Result<Option<(GroupId, ScrubPoint)>> {
+    /// Returns the group and the number of the segment in which to continue, or `None` after the last file.
+    fn next_file(&mut self) -> io::Result<Option<(GroupId, u64)>> {
         if self.groups.is_none() {
             let groups = listed(&self.disk, &self.groups_dir)?;
             let mut groups: Vec<GroupId> = groups
@@ -134,34 +130,26 @@ impl<D: Disk> Scrub<D> {
             self.groups = Some(groups.into());
         }
 
-        while let Some(group) = self
-            .groups
-            .as_ref()
-            .and_then(|groups| groups.front().copied())
-        {
-            let names = listed(&self.disk, &self.group_dir(group))?;
-            let from = self.place;
-            let sequences = names.iter().filter_map(|name| sequence_of(name));
-            if let Some(sequence) = sequences
-                .filter(|sequence| *sequence >= from.sequence)
-                .min()
-            {
-                let at = if sequence == from.sequence {
-                    from.at
-                } else {
-                    0
-                };
-                return Ok(Some((group, ScrubPoint { sequence, at })));
-            }
+        while self.files.is_empty() {
+            let Some(group) = self.groups.as_ref().and_then(VecDeque::front).copied() else {
+                self.groups = None;
+                return Ok(None);
+            };
 
-            self.place = ScrubPoint::default();
+            let names = listed(&self.disk, &self.group_dir(group))?;
+            let mut files: Vec<(GroupId, u64)> = names
+                .iter()
+                .filter_map(|name| Some((group, sequence_of(name)?)))
+                .collect();
+            files.sort_unstable();
+            self.files = files.into();
+
             if let Some(groups) = &mut self.groups {
                 groups.pop_front();
             }
         }
 
-        self.groups = None;
-        Ok(None)
+        Ok(self.files.front().copied())
     }
 
     fn group_dir(&self, group: GroupId) -> PathBuf {

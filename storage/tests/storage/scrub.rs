@@ -102,3 +102,23 @@ fn missing_empty_and_deleted_group_directories_are_skipped() {
         .unwrap();
     assert!(scrub.step(100).unwrap().is_end);
 }
+
+#[test]
+fn a_pass_ends_although_the_log_grows_faster_than_it_is_read() {
+    let (disk, mut log) = fresh(3000);
+    fill(&mut log, 1, 100, 100);
+    sync(&mut log);
+
+    let mut scrub = Scrub::new(disk.clone(), "/data/groups".into());
+    let step_count_max = 2 * segment_files(&disk).len();
+    for _ in 0..step_count_max {
+        if scrub.step(1 << 20).unwrap().is_end {
+            return;
+        }
+
+        fill(&mut log, 1, 100, 100);
+        sync(&mut log);
+    }
+
+    panic!("the pass does not end");
+}
