@@ -160,21 +160,32 @@ pub const COLD_READ_ALLOWANCE_MAX: u64 = 16 << 20;
 /// The number of threads for large or uncached log reads.
 pub const READ_THREADS: usize = 4;
 
-/// The bytes that the background checksum scan normally reads in each `SCRUB_INTERVAL`: 2.5 MiB per second.
+/// The fewest bytes that the background checksum scan reads in each `SCRUB_INTERVAL`: 2.5 MiB per second.
 pub const SCRUB_STEP_BYTES: u64 = 256 << 10;
 
-/// The bytes that the background checksum scan reads in each `SCRUB_INTERVAL` before it slows down: 40 MiB per second.
-/// The first scan after startup never slows down, and each later scan does so after `SCRUB_FAST_BYTES`.
+/// The most bytes that the background checksum scan reads in each `SCRUB_INTERVAL`: 40 MiB per second, a third of a
+/// small cloud volume's throughput.
 pub const SCRUB_FAST_STEP_BYTES: u64 = 4 << 20;
 
-/// The bytes that a background checksum scan reads at 40 MiB per second before it slows down to 2.5 MiB per second. The
+/// The time in which a background checksum scan reads all logs, if that takes a rate between the two above.
+pub const SCRUB_PASS_TARGET: Duration = Duration::from_hours(7 * 24);
+
+/// The bytes that a background checksum scan reads at 40 MiB per second before it slows down. The
 /// first scan after startup never slows down. The value covers 1 GiB of records with their headers.
 pub const SCRUB_FAST_BYTES: u64 = 1152 << 20;
 
 /// The maximum files that the background checksum scan opens in each `SCRUB_INTERVAL`.
 pub const SCRUB_STEP_FILES: usize = 16;
 
-/// The time between two reads of the background checksum scan.
+/// The files that a background checksum scan opens before `SCRUB_TIME_PER_FILE` applies. It never applies to the first
+/// scan after startup.
+pub const SCRUB_FAST_FILES: u32 = 640;
+
+/// The least time that a background checksum scan takes per file, on average. It bounds the cost of idle partitions,
+/// whose files are small. Time that the scan has spent on large files counts towards it.
+pub const SCRUB_TIME_PER_FILE: Duration = Duration::from_micros(62_500);
+
+/// The shortest time between two reads of the background checksum scan.
 pub const SCRUB_INTERVAL: Duration = Duration::from_millis(100);
 
 /// How often a broker checks that its log files still exist.
@@ -184,8 +195,17 @@ pub const LISTING_INTERVAL: Duration = Duration::from_secs(5);
 /// every this value times the number of logs if that is longer.
 pub const LISTING_PAUSE_PER_LOG: Duration = Duration::from_millis(10);
 
+/// The number of logs to which `LISTING_PAUSE_PER_SMALL_LOG` does not apply, however little data they hold.
+pub const LISTING_FAST_LOGS: u32 = 1000;
+
+/// The stored bytes that exempt one more log from `LISTING_PAUSE_PER_SMALL_LOG`.
+pub const LISTING_BYTES_PER_LOG: u64 = 1 << 20;
+
+/// The additional time per small log between two checks that the log files still exist.
+pub const LISTING_PAUSE_PER_SMALL_LOG: Duration = Duration::from_millis(50);
+
 /// The minimum time between the starts of two checksum scans of all logs. After a long scan, the pause is four times
-/// the time that the scan spent reading less than `SCRUB_FAST_STEP_BYTES` per step.
+/// the time that the scan spent beyond `SCRUB_FAST_BYTES`.
 pub const SCRUB_PERIOD_MIN: Duration = Duration::from_secs(40);
 
 /// The longest pause between two background checksum scans of all logs.

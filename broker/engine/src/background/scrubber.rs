@@ -60,15 +60,13 @@ impl Scrubber {
                 until_listing = until_listing.saturating_sub(wait);
                 if until_listing.is_zero() {
                     let listing = SegmentListing::of(&disk, &groups_dir);
-                    let groups = u32::try_from(listing.groups()).unwrap_or(u32::MAX);
-                    until_listing =
-                        limits::LISTING_INTERVAL.max(limits::LISTING_PAUSE_PER_LOG * groups);
+                    until_listing = listing_interval(listing.groups(), pass.stored_bytes());
                     tell(ScrubEvent::Files(Arc::new(listing)));
                 }
 
                 if until_step.is_zero() {
                     until_step = match scrub_step(&mut scrub, pass.step_bytes(), &tell) {
-                        ControlFlow::Continue(bytes) => pass.stepped(bytes),
+                        ControlFlow::Continue(step) => pass.stepped(step),
                         ControlFlow::Break(()) => pass.ended(),
                     };
                 }
@@ -85,89 +83,144 @@ impl Scrubber {
     }
 }
 
-/// Verifies up to `bytes_max` stored bytes and returns the number read, or `Break` at the end of a pass over all logs.
+/// Returns the time between two listings of `log_count` logs. Many logs with little data are listed less often.
+fn listing_interval(log_count: usize, stored_bytes: u64) -> Duration {
+    let log_count = u32::try_from(log_count).unwrap_or(u32::MAX);
+    let large_count =
+        u32::try_from(stored_bytes / limits::LISTING_BYTES_PER_LOG).unwrap_or(u32::MAX);
+    let small_count = log_count
+        .saturating_sub(limits::LISTING_FAST_LOGS)
+        .saturating_sub(large_count);
+
+    limits::LISTING_INTERVAL.max(limits::LISTING_PAUSE_PER_LOG * log_count)
+        + limits::LISTING_PAUSE_PER_SMALL_LOG * small_count
+}
+
+/// The work of one step of the checksum scan.
+#[derive(Clone, Copy, Default)]
+struct Step {
+    bytes: u64,
+    /// The number of files that the step finished.
+    files: u32,
+}
+
+/// Verifies up to `bytes_max` stored bytes. Returns `Break` at the end of a pass over all logs.
 fn scrub_step<D: Disk>(
     scrub: &mut Scrub<D>,
     bytes_max: u64,
     tell: &impl Fn(ScrubEvent),
-) -> ControlFlow<(), u64> {
-    let mut bytes_left = bytes_max;
+) -> ControlFlow<(), Step> {
+    let mut step = Step::default();
+    let mut suspects = Vec::new();
+    let mut is_end = false;
+
     for _ in 0..limits::SCRUB_STEP_FILES {
-        match scrub.step(bytes_left) {
-            Ok(seen) if seen.is_end => return ControlFlow::Break(()),
+        match scrub.step(bytes_max - step.bytes) {
             Ok(seen) => {
-                seen.suspect
-                    .into_iter()
-                    .map(ScrubEvent::Suspect)
-                    .for_each(tell);
-                bytes_left = bytes_left.saturating_sub(seen.bytes);
+                step.bytes += seen.bytes;
+                step.files += u32::from(seen.suspect.is_some());
+                suspects.extend(seen.suspect);
+                is_end = seen.is_end;
             }
             Err(error) => {
                 tracing::debug!(%error, "failed to list the partitions' log directories under --data-dir, \
                     so the background check for corrupt log files is postponed. Check the disk if this \
                     repeats");
-                return ControlFlow::Break(());
+                is_end = true;
             }
         }
 
-        if bytes_left == 0 {
+        if is_end || step.bytes >= bytes_max {
             break;
         }
     }
 
-    ControlFlow::Continue(bytes_max - bytes_left)
+    // Every file ends with a suspect. Sent together, they wake an idle shard once.
+    for suspect in suspects {
+        tell(ScrubEvent::Suspect(suspect));
+    }
+
+    if is_end {
+        ControlFlow::Break(())
+    } else {
+        ControlFlow::Continue(step)
+    }
 }
 
-/// The state that limits the read rate during one checksum scan of all logs. If the logs hold at most
-/// [`limits::SCRUB_FAST_BYTES`], corruption is found and repaired within a minute.
+/// The state that limits the rate of one checksum scan of all logs. docs/recovery.md states the resulting times.
+#[derive(Default)]
 struct Pass {
-    fast_bytes_left: u64,
-    /// The time that the current checksum scan of all logs has spent reading at its higher rate limit,
-    /// `SCRUB_FAST_STEP_BYTES` per step. Each scan starts at that rate.
-    fast: Duration,
-    /// The time that the current checksum scan of all logs has spent reading less than `SCRUB_FAST_STEP_BYTES` per
-    /// step, because it was throttled or its files were small. It determines the pause before the next scan.
+    /// True for the first scan after startup. It never slows down, because startup does not verify the entries of
+    /// sealed segments.
+    is_first: bool,
+    /// The bytes that the previous scan read.
+    previous_bytes: u64,
+    bytes: u64,
+    files: u32,
+    /// The sum of the pauses so far.
+    elapsed: Duration,
+    /// The part of `elapsed` that followed steps beyond `SCRUB_FAST_BYTES`.
     slow: Duration,
 }
 
 impl Pass {
-    /// Returns the rate limits for the first checksum scan after startup. Later scans slow down after
-    /// `SCRUB_FAST_BYTES`, but this one does not, because startup does not verify the entries of sealed segments.
-    const fn first() -> Self {
+    fn first() -> Self {
         Self {
-            fast_bytes_left: u64::MAX,
-            fast: Duration::ZERO,
-            slow: Duration::ZERO,
+            is_first: true,
+            ..Self::default()
         }
     }
 
-    const fn step_bytes(&self) -> u64 {
-        if self.fast_bytes_left > 0 {
-            limits::SCRUB_FAST_STEP_BYTES
-        } else {
-            limits::SCRUB_STEP_BYTES
+    /// Estimates the size of all logs.
+    fn stored_bytes(&self) -> u64 {
+        self.previous_bytes.max(self.bytes)
+    }
+
+    const fn is_fast(&self) -> bool {
+        self.is_first || self.bytes < limits::SCRUB_FAST_BYTES
+    }
+
+    fn step_bytes(&self) -> u64 {
+        if self.is_fast() {
+            return limits::SCRUB_FAST_STEP_BYTES;
         }
+
+        let step_count = limits::SCRUB_PASS_TARGET.as_millis() / limits::SCRUB_INTERVAL.as_millis();
+        let bytes = u128::from(self.stored_bytes()).div_ceil(step_count);
+        u64::try_from(bytes)
+            .unwrap_or(u64::MAX)
+            .clamp(limits::SCRUB_STEP_BYTES, limits::SCRUB_FAST_STEP_BYTES)
     }
 
-    /// Records that one step of the checksum scan has read `bytes`, and returns how long to pause before the next step.
-    fn stepped(&mut self, bytes: u64) -> Duration {
-        let was_fast = self.fast_bytes_left > 0 && bytes >= limits::SCRUB_FAST_STEP_BYTES;
-        *if was_fast {
-            &mut self.fast
-        } else {
-            &mut self.slow
-        } += limits::SCRUB_INTERVAL;
-        self.fast_bytes_left = self.fast_bytes_left.saturating_sub(bytes);
-        limits::SCRUB_INTERVAL
+    /// Records one step, and returns how long to pause before the next.
+    fn stepped(&mut self, step: Step) -> Duration {
+        if !self.is_fast() {
+            self.slow += limits::SCRUB_INTERVAL;
+        }
+        self.bytes += step.bytes;
+        self.files = self.files.saturating_add(step.files);
+
+        let mut pause = limits::SCRUB_INTERVAL;
+        if !self.is_first {
+            let slow_files = self.files.saturating_sub(limits::SCRUB_FAST_FILES);
+            let due = limits::SCRUB_TIME_PER_FILE * slow_files;
+            pause = pause.max(due.saturating_sub(self.elapsed));
+        }
+
+        self.elapsed += pause;
+        pause
     }
 
-    /// Resets the state after a complete checksum scan of all logs, and returns how long to pause before the next scan.
+    /// Resets the state after a complete scan, and returns how long to pause before the next.
     fn ended(&mut self) -> Duration {
-        let rest = (self.slow * 4).clamp(limits::SCRUB_PERIOD_MIN, limits::SCRUB_PAUSE_MAX);
-        let rest = rest.saturating_sub(self.fast).max(limits::SCRUB_INTERVAL);
+        let rest = (self.slow * 4)
+            .min(limits::SCRUB_PAUSE_MAX)
+            .max(limits::SCRUB_PERIOD_MIN.saturating_sub(self.elapsed))
+            .max(limits::SCRUB_INTERVAL);
+
         *self = Self {
-            fast_bytes_left: limits::SCRUB_FAST_BYTES,
-            ..Self::first()
+            previous_bytes: self.bytes,
+            ..Self::default()
         };
         rest
     }
@@ -179,15 +232,39 @@ mod tests {
     use crate::test_rounds::rounds;
     use raftline_storage::SimDisk;
 
-    /// Returns the time from the start of one checksum scan of `stored` bytes to the start of the next.
-    fn period(pass: &mut Pass, mut stored: u64) -> Duration {
+    const DAY: Duration = Duration::from_hours(24);
+
+    /// Scans files that hold `bytes` in total, and returns the time that this takes.
+    fn scan_large_files(pass: &mut Pass, mut bytes: u64) -> Duration {
         let mut took = Duration::ZERO;
-        while stored > 0 {
-            let bytes = pass.step_bytes().min(stored);
-            stored -= bytes;
-            took += pass.stepped(bytes);
+        while bytes > 0 {
+            let step = Step {
+                bytes: pass.step_bytes().min(bytes),
+                files: 0,
+            };
+            bytes -= step.bytes;
+            took += pass.stepped(step);
         }
-        took + pass.ended()
+        took
+    }
+
+    /// Scans the two files of each of `log_count` idle logs, and returns the time that this takes.
+    fn scan_idle_logs(pass: &mut Pass, log_count: u32) -> Duration {
+        let step = Step {
+            bytes: 16 * (16 << 10),
+            files: 16,
+        };
+
+        let mut took = Duration::ZERO;
+        for _ in 0..log_count / 8 {
+            took += pass.stepped(step);
+        }
+        took
+    }
+
+    /// Returns the time from the start of one scan of `stored` bytes to the start of the next.
+    fn period(pass: &mut Pass, stored: u64) -> Duration {
+        scan_large_files(pass, stored) + pass.ended()
     }
 
     #[test]
@@ -205,6 +282,63 @@ mod tests {
 
         let rate = (20 << 30) / period(&mut pass, 20 << 30).as_secs();
         assert!(rate < 5 << 19, "{rate} bytes a second");
+    }
+
+    #[test]
+    fn a_large_disk_is_scrubbed_in_a_week_at_a_bounded_rate() {
+        let step_bytes = |stored| {
+            let pass = Pass {
+                previous_bytes: stored,
+                bytes: limits::SCRUB_FAST_BYTES,
+                ..Pass::default()
+            };
+            pass.step_bytes()
+        };
+
+        for stored in [2_u64 << 40, 10 << 40, 23 << 40] {
+            let step_count = u32::try_from(stored / step_bytes(stored)).unwrap();
+            let took = limits::SCRUB_INTERVAL * step_count;
+            assert!(
+                DAY * 6 < took && took <= DAY * 7,
+                "{stored} bytes: {took:?}"
+            );
+        }
+
+        assert_eq!(step_bytes(1 << 40), limits::SCRUB_STEP_BYTES);
+        assert_eq!(step_bytes(100 << 40), limits::SCRUB_FAST_STEP_BYTES);
+    }
+
+    #[test]
+    fn idle_logs_are_scrubbed_at_sixteen_files_a_second_after_the_first_pass() {
+        let mut pass = Pass::first();
+        assert_eq!(scan_idle_logs(&mut pass, 10_000).as_secs(), 125);
+        pass.ended();
+
+        assert_eq!(scan_idle_logs(&mut pass, 10_000).as_secs(), 1210);
+        pass.ended();
+
+        let period = scan_idle_logs(&mut pass, 320) + pass.ended();
+        assert_eq!(period, limits::SCRUB_PERIOD_MIN);
+    }
+
+    #[test]
+    fn idle_logs_do_not_slow_the_scan_of_a_large_disk() {
+        let mut pass = Pass::default();
+        scan_large_files(&mut pass, 20 << 30);
+
+        assert_eq!(scan_idle_logs(&mut pass, 10_000).as_secs(), 125);
+    }
+
+    #[test]
+    fn only_many_small_logs_are_listed_less_often() {
+        for (log_count, stored_bytes, seconds) in [
+            (10, 0, 5),
+            (1000, 0, 10),
+            (10_000, 0, 550),
+            (10_000, 10 << 30, 100),
+        ] {
+            assert_eq!(listing_interval(log_count, stored_bytes).as_secs(), seconds);
+        }
     }
 
     #[test]
