@@ -248,13 +248,13 @@ impl<D: Disk> Log<D> {
 
         // Each restart appends an entry, which changes the file's modification time. On a quiet partition, frequent
         // restarts would then keep such records for ever.
-        let depends_on_arrival = recovered
+        let must_keep_arrival = recovered
             .segments
             .last()
-            .is_some_and(Segment::depends_on_arrival);
+            .is_some_and(|last| last.must_keep_arrival(disk.now()));
 
         let mut log = Self {
-            sealed: !recovered.tail_is_zero || depends_on_arrival,
+            sealed: !recovered.tail_is_zero || must_keep_arrival,
             next_sequence: recovered.next_sequence,
             terms: recovered.terms,
             memberships: recovered.memberships,

@@ -121,6 +121,11 @@ impl Segment {
         ))
     }
 
+    /// Returns whether an append at `now` would noticeably delay the expiry of records that age from their arrival.
+    pub(crate) fn must_keep_arrival(&self, now: Timestamp) -> bool {
+        self.depends_on_arrival() && now.0.abs_diff(self.times.last_arrival.0) > ARRIVAL_SLACK_MS
+    }
+
     /// Returns whether the headers show a record that ages from its arrival.
     pub(crate) fn depends_on_arrival(&self) -> bool {
         let rolls_by_arrival = self.index.time_first().is_some_and(|time| time.0 < 0);
@@ -277,5 +282,8 @@ const SCAN_STEPS_KEPT: usize = 256;
 /// How long retention waits for the scan of a segment whose headers were never checked. It then trusts them, so that a
 /// slow scan cannot fill the disk.
 const SCAN_PATIENCE_MS: i64 = 3_600_000;
+
+/// How far a restart may move a segment's arrival time. Sealing the segment instead costs two fsyncs and a new file.
+const ARRIVAL_SLACK_MS: u64 = 60_000;
 
 const BASE_TIMESTAMP_AT: usize = 27;

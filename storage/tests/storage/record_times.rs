@@ -234,6 +234,18 @@ fn an_arrival_survives_restarts_footers_trims_and_compaction() {
 }
 
 #[test]
+fn a_restart_continues_a_segment_whose_records_have_just_arrived() {
+    let mut fixture = Fixture::new(1 << 20, i64::MAX);
+    fixture.append(&[-1], -1);
+    fixture.restart();
+    assert_eq!(fixture.log.segment_count(), 1);
+
+    fixture.backdate();
+    fixture.restart();
+    assert_eq!(fixture.log.segment_count(), 2);
+}
+
+#[test]
 fn a_far_future_time_does_not_hide_a_near_one() {
     let mut fixture = Fixture::new(ONE_BATCH, i64::MAX);
     let now = fixture.now;
