@@ -138,20 +138,13 @@ impl<D: Disk> Log<D> {
             below: floor,
             except: None,
         };
-        let (mut log, dead) = Self::scan(disk, dir, group, options, floor, footers)?;
+        let (mut log, dead, names) = Self::scan(disk, dir, group, options, floor, footers)?;
         log.resync_above_floor(floor)
             .map_err(|source| OpenError::Io {
                 file: dir.to_path_buf(),
                 source,
             })?;
 
-        let names = match log.files.disk.list(dir) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
-            names => names.map_err(|source| OpenError::Io {
-                file: dir.to_path_buf(),
-                source,
-            })?,
-        };
         log.recovery.has_staged = names
             .iter()
             .any(|name| crate::ship::first_of(name).is_some());
@@ -208,7 +201,7 @@ impl<D: Disk> Log<D> {
             segment_bytes: u64::MAX,
             segment_ms: i64::MAX,
         };
-        let (mut log, _) = Self::scan(disk, dir, group, options, floor, Footers::NONE)?;
+        let (mut log, _, _) = Self::scan(disk, dir, group, options, floor, Footers::NONE)?;
         log.read_only = true;
         Ok(log)
     }
@@ -230,6 +223,7 @@ impl<D: Disk> Log<D> {
         matches!(result, Err(OpenError::Corrupt { .. }))
     }
 
+    /// Returns the log, the numbers of its dead segments, and the names in its directory.
     fn scan(
         disk: D,
         dir: &Path,
@@ -237,7 +231,7 @@ impl<D: Disk> Log<D> {
         options: LogOptions,
         floor: Position,
         footers: Footers,
-    ) -> Result<(Self, Vec<u64>), OpenError> {
+    ) -> Result<(Self, Vec<u64>, Vec<String>), OpenError> {
         let recovered = recover::recover(&disk, dir, group, floor, footers)?;
         let start = recovered
             .segments
@@ -273,7 +267,7 @@ impl<D: Disk> Log<D> {
         log.durability.last = log.last();
         log.durability.through = log.end_position();
         log.durability.ticketed = log.durability.through;
-        Ok((log, recovered.dead))
+        Ok((log, recovered.dead, recovered.names))
     }
 
     /// Returns a read-only view of this log that has only the given segments.

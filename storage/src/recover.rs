@@ -27,6 +27,7 @@ use crate::segment::{Segment, SegmentHeader, file_name};
 use crate::segment_summary::SegmentSummary;
 use chain::check_floor;
 use raftline_proto::ids::{EntryId, GroupId, Index, Position};
+use scan::{list_log, scan_listed};
 use std::collections::VecDeque;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -67,6 +68,8 @@ pub struct SegmentReport {
 
 /// The result of scanning a log's directory.
 pub(crate) struct Recovered {
+    /// The names of all files in the directory.
+    pub(crate) names: Vec<String>,
     /// The log's segments in order, each truncated to where the next one starts.
     pub(crate) segments: Vec<Segment>,
     /// The first entry of each term.
@@ -94,11 +97,13 @@ pub(crate) fn recover<D: Disk>(
     floor: Position,
     footers: Footers,
 ) -> Result<Recovered, OpenError> {
-    let scans = scan_all(disk, dir, group, footers)?;
+    let names = list_log(disk, dir)?;
+    let scans = scan_listed(disk, dir, &names, group, footers)?;
     let live = chain(&scans);
     check_floor(&scans, &live, dir, floor)?;
 
     let mut recovered = Recovered {
+        names,
         segments: Vec::with_capacity(live.len()),
         terms: Vec::new(),
         memberships: Memberships::default(),

@@ -159,26 +159,23 @@ impl<D: Disk> Executor<D> {
                     .staged
                     .extend(recovery.has_staged.then_some(group));
 
-                let partition = self.logs.name_of(group);
+                // Finding the name searches all topics, so it is looked up only for a line that is logged.
+                let partition = || self.logs.name_of(group);
                 let last = log.last();
                 if recovery.bytes_cut > 0 {
                     tracing::warn!(
-                        partition, dir = %dir.display(), %last, bytes_cut = recovery.bytes_cut,
+                        partition = partition(), dir = %dir.display(), %last, bytes_cut = recovery.bytes_cut,
                         "log recovered: incomplete data at its end (a torn tail) was truncated. This is \
                          expected after a crash or power cut that interrupted a write, and needs no action"
                     );
                 } else if recovery.bytes_settled > 0 {
-                    tracing::info!(partition, %last, bytes_settled = recovery.bytes_settled,
+                    tracing::info!(partition = partition(), %last, bytes_settled = recovery.bytes_settled,
                         "log recovered: its newest {} bytes were intact, and are now fsynced. No action is \
                          needed. `last` is the log's last entry, as TERM.INDEX",
                         recovery.bytes_settled);
                 }
 
-                tracing::debug!(
-                    partition = self.logs.name_of(group),
-                    ?recovery,
-                    "log opened"
-                );
+                tracing::debug!(partition = partition(), ?recovery, "log opened");
 
                 // All recovered entries are durable now, and may be acknowledged.
                 if log.durable_position() > self.state.get(group).floor {

@@ -109,20 +109,31 @@ pub(crate) fn scan_all<D: Disk>(
     group: GroupId,
     footers: Footers,
 ) -> Result<Vec<Scan>, OpenError> {
-    let names = match disk.list(dir) {
-        Ok(names) => names,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-        Err(source) => {
-            return Err(OpenError::Io {
-                file: dir.to_path_buf(),
-                source,
-            });
-        }
-    };
+    scan_listed(disk, dir, &list_log(disk, dir)?, group, footers)
+}
 
+/// Returns the names in a log's directory. A missing directory has none.
+pub(super) fn list_log<D: Disk>(disk: &D, dir: &Path) -> Result<Vec<String>, OpenError> {
+    match disk.list(dir) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
+        names => names.map_err(|source| OpenError::Io {
+            file: dir.to_path_buf(),
+            source,
+        }),
+    }
+}
+
+/// Scans the segment files among `names`, like [`scan_all`].
+pub(super) fn scan_listed<D: Disk>(
+    disk: &D,
+    dir: &Path,
+    names: &[String],
+    group: GroupId,
+    footers: Footers,
+) -> Result<Vec<Scan>, OpenError> {
     let mut scans = Vec::new();
     for name in names {
-        if let Some(sequence) = sequence_of(&name) {
+        if let Some(sequence) = sequence_of(name) {
             scans.push(scan_file(disk, &dir.join(name), sequence, group, footers)?);
         }
     }
