@@ -63,6 +63,8 @@ pub(crate) struct Group {
     pub leading: Option<Term>,
     /// The time for which this Raft group's timer is currently set in the shard.
     pub armed: Option<Monotonic>,
+    /// Whether a replica with an outdated log has asked for a pre-vote since this group's Raft timer last expired.
+    pub has_outdated_rival: bool,
     /// The commit index last saved to disk, so that a restart knows which entries were committed.
     pub saved_commit: Index,
     /// Whether the shard's timer for saving commit indexes includes this group.
@@ -231,6 +233,7 @@ impl Group {
             tail: Tail::default(),
             leading: None,
             armed: None,
+            has_outdated_rival: false,
             saved_commit: Index::ZERO,
             is_commit_save_due: false,
             is_in_sync_check_due: false,
@@ -509,6 +512,33 @@ impl Group {
     pub fn displaced_leader(&self) -> Option<NodeId> {
         self.preferred
             .filter(|preferred| self.leading.is_some() && *preferred != self.node)
+    }
+
+    /// Returns whether this replica is the preferred leader, but does not lead.
+    pub fn awaits_leadership(&self) -> bool {
+        self.preferred == Some(self.node) && self.leading.is_none()
+    }
+
+    /// Returns whether this replica campaigns, and enough voters are up to elect it.
+    pub fn awaits_votes(&self) -> bool {
+        let Stage::Open(raft) = &self.stage else {
+            return false;
+        };
+
+        matches!(raft.role(), Role::PreCandidate | Role::Candidate)
+            && raft
+                .membership()
+                .is_majority(|node| node == self.node || raft.is_up(node))
+    }
+
+    /// Records a pre-vote request from a replica whose log ends with `last`, unless this replica has a live leader.
+    pub fn observe_rival(&mut self, last: EntryId) {
+        if let Stage::Open(raft) = &self.stage
+            && self.leading.is_none()
+            && raft.deadline().is_some()
+        {
+            self.has_outdated_rival |= last < raft.last();
+        }
     }
 
     /// Returns the Raft status, or `None` if the replica is still starting or is offline.

@@ -313,6 +313,17 @@ pub const STAGGERED_AT_ONCE: usize = 64;
 /// The period to which [`STAGGERED_AT_ONCE`] applies.
 pub const STAGGER_INTERVAL: Duration = Duration::from_millis(20);
 
+/// The number of a shard's campaigns that may await their result. Brokers that handle fewer elections than
+/// [`STAGGERED_AT_ONCE`] admits would otherwise answer after the election timeout, and each election would be repeated.
+pub const CAMPAIGNS_MAX: usize = 256;
+
+/// The longest that a campaign counts towards [`CAMPAIGNS_MAX`]. A candidate has no timer while it saves its vote.
+pub const CAMPAIGN_COUNTED_MAX: Duration = Duration::from_secs(1);
+
+/// The head start of a preferred leader's campaign among a shard's waiting Raft groups. After a restart of all brokers,
+/// each thus begins with different partitions, and few leaderships have to be transferred later.
+pub const PREFERRED_HEAD_START: Duration = Duration::from_secs(2);
+
 /// The time for which local retention relies on the uploader having found an object in the bucket.
 pub const UPLOAD_CONFIRMATION_TIME: Duration = Duration::from_secs(60);
 

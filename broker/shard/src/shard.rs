@@ -43,7 +43,7 @@ use raftline_proto::group_map::GroupMap;
 use raftline_proto::ids::{GroupId, Index, NodeId};
 use raftline_proto::time::{Monotonic, Now};
 use raftline_raft::types::{Message, Output};
-use timers::Timers;
+use timers::{Priority, Timers};
 use turn_end::DirtyGroups;
 
 /// A set of Raft groups, driven as a pure function from events to effects.
@@ -263,16 +263,32 @@ impl Shard {
                     .postpone_resends(&mut replica.group, now.monotonic);
             }
 
-            match replica
+            let expired = replica
                 .group
                 .raft_request_deadline()
-                .filter(|at| *at <= now.monotonic)
+                .filter(|at| *at <= now.monotonic);
+
+            // The better candidate does not wait. A voter with a torn tail learns this log's end from the campaign,
+            // and would support the outdated rival after a few seconds without it.
+            if let Some(since) = expired
+                && !core::mem::take(&mut replica.group.has_outdated_rival)
             {
-                Some(since) => self.timers.queue(id, since),
-                None => drop(self.touch(now, id, effects, Replica::tick)),
+                let priority = if replica.group.awaits_leadership() {
+                    Priority::PreferredLeader
+                } else {
+                    Priority::Normal
+                };
+                self.timers.queue(id, since, priority);
+            } else {
+                self.touch(now, id, effects, Replica::tick);
             }
         }
 
+        self.timers.begin_interval(now.monotonic, |id| {
+            self.groups
+                .get(&id)
+                .is_some_and(|it| it.group.awaits_votes())
+        });
         while let Some(id) = self.timers.pop_queued(now.monotonic, |id, since| {
             self.groups
                 .get(&id)
@@ -513,13 +529,22 @@ impl Shard {
         });
     }
 
-    /// Counts a peer's message if it will be dropped, and otherwise records how fast the peer responds.
+    /// Counts a peer's message if it will be dropped, and otherwise records how fast the peer responds. Also notes the
+    /// pre-votes that affect the order of elections.
     #[inline]
     fn observe_message(&mut self, from: NodeId, group: GroupId, message: &Message) {
         let Some(replica) = self.groups.get_mut(&group) else {
             self.counters.messages_to_unknown_groups += 1;
             return;
         };
+
+        if let Message::PreVote { last, .. } = message {
+            replica.group.observe_rival(*last);
+        } else if let Message::PreVoteReply { granted: false, .. } = message {
+            // This campaign may wait for another broker's, which may in turn be queued behind campaigns that wait
+            // for this shard's.
+            self.timers.end_campaign(group);
+        }
 
         if replica.group.observe_term(message.term()) {
             self.acknowledgements.observe(&replica.group, from, message);

@@ -1,8 +1,10 @@
 //! The shard's timers. An idle group has none.
 
 use crate::deadlines::earliest;
-use crate::limits::{STAGGER_INTERVAL, STAGGERED_AT_ONCE};
-use alloc::collections::BTreeSet;
+use crate::limits::{
+    CAMPAIGN_COUNTED_MAX, CAMPAIGNS_MAX, PREFERRED_HEAD_START, STAGGER_INTERVAL, STAGGERED_AT_ONCE,
+};
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use raftline_proto::ids::GroupId;
 use raftline_proto::time::Monotonic;
@@ -19,11 +21,21 @@ pub(crate) struct Timers {
     pub commit_notices: SharedTimer,
     retention_at: Option<Monotonic>,
     /// The Raft groups whose timer has expired, but that must wait because only a limited number may start an election
-    /// or probe a follower per interval.
-    queued: BTreeSet<(Monotonic, GroupId)>,
+    /// or probe a follower per interval. Each has its place in the order, and the time at which its timer expired.
+    queued: BTreeSet<(Monotonic, GroupId, Monotonic)>,
+    /// The groups that left `queued` and may still await votes, each with the time at which it stops counting. At most
+    /// [`CAMPAIGNS_MAX`].
+    campaigns: BTreeMap<GroupId, Monotonic>,
     /// The end of the current [`STAGGER_INTERVAL`], and the number of Raft groups whose expired timers were handled in
     /// that interval.
     stagger: (Monotonic, usize),
+}
+
+/// The urgency of a Raft group whose timer has expired.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Priority {
+    PreferredLeader,
+    Normal,
 }
 
 impl Timers {
@@ -72,25 +84,42 @@ impl Timers {
 
     /// Queues a Raft group whose timer expired at `since`. It must wait because only a limited number of groups may
     /// start an election or probe a follower per interval.
-    pub fn queue(&mut self, group: GroupId, since: Monotonic) {
-        self.queued.insert((since, group));
+    pub fn queue(&mut self, group: GroupId, since: Monotonic, priority: Priority) {
+        let place = match priority {
+            Priority::PreferredLeader => since,
+            Priority::Normal => since + PREFERRED_HEAD_START,
+        };
+
+        self.end_campaign(group);
+        self.queued.insert((place, group, since));
     }
 
-    /// Takes the Raft group whose expired timer has waited longest and that still satisfies `is_due`. Returns `None` if
-    /// this interval's limit on handled timers is reached.
+    /// Stops counting the group's campaign, if it has one.
+    pub fn end_campaign(&mut self, group: GroupId) {
+        self.campaigns.remove(&group);
+    }
+
+    /// Starts the next [`STAGGER_INTERVAL`] if it is due, and stops counting the campaigns that have ended.
+    pub fn begin_interval(&mut self, now: Monotonic, awaits_votes: impl Fn(GroupId) -> bool) {
+        if now >= self.stagger.0 {
+            self.stagger = (now + STAGGER_INTERVAL, 0);
+            self.campaigns
+                .retain(|group, until| now < *until && awaits_votes(*group));
+        }
+    }
+
+    /// Takes the first queued Raft group that still satisfies `is_due`. Returns `None` if this interval's limit on
+    /// handled timers is reached, or if too many campaigns are running.
     pub fn pop_queued(
         &mut self,
         now: Monotonic,
         is_due: impl Fn(GroupId, Monotonic) -> bool,
     ) -> Option<GroupId> {
-        if now >= self.stagger.0 {
-            self.stagger = (now + STAGGER_INTERVAL, 0);
-        }
-
-        while self.stagger.1 < STAGGERED_AT_ONCE {
-            let (since, group) = self.queued.pop_first()?;
+        while self.stagger.1 < STAGGERED_AT_ONCE && self.campaigns.len() < CAMPAIGNS_MAX {
+            let (_, group, since) = self.queued.pop_first()?;
             if is_due(group, since) {
                 self.stagger.1 += 1;
+                self.campaigns.insert(group, now + CAMPAIGN_COUNTED_MAX);
                 return Some(group);
             }
         }
@@ -134,5 +163,76 @@ impl SharedTimer {
             Some(_) => core::mem::take(&mut self.groups),
             None => Vec::new(),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn with_queued(count: u64) -> Timers {
+        let mut timers = Timers::default();
+        for group in 1..=count {
+            timers.queue(GroupId(group), Monotonic::ZERO, Priority::Normal);
+        }
+        timers
+    }
+
+    /// Runs `count` intervals, and returns the groups that left the queue.
+    fn run(
+        timers: &mut Timers,
+        count: usize,
+        awaits_votes: impl Fn(GroupId) -> bool,
+    ) -> Vec<GroupId> {
+        let mut started = Vec::new();
+        for _ in 0..count {
+            let now = timers.first().expect("groups are queued");
+            timers.begin_interval(now, &awaits_votes);
+            while let Some(group) = timers.pop_queued(now, |_, _| true) {
+                started.push(group);
+            }
+        }
+        started
+    }
+
+    #[test]
+    fn campaigns_that_end_quickly_start_at_the_full_rate() {
+        let mut timers = with_queued(10_000);
+
+        assert_eq!(
+            run(&mut timers, 10, |_| false).len(),
+            10 * STAGGERED_AT_ONCE
+        );
+    }
+
+    #[test]
+    fn a_campaign_waits_until_an_earlier_one_is_decided_rejected_or_timed_out() {
+        let mut timers = with_queued(10_000);
+        assert_eq!(run(&mut timers, 10, |_| true).len(), CAMPAIGNS_MAX);
+
+        assert_eq!(run(&mut timers, 2, |group| group != GroupId(1)).len(), 1);
+
+        timers.end_campaign(GroupId(2));
+        assert_eq!(run(&mut timers, 2, |_| true).len(), 1);
+
+        timers.queue(GroupId(3), Monotonic(1), Priority::Normal);
+        assert_eq!(run(&mut timers, 2, |_| true).len(), 1);
+    }
+
+    #[test]
+    fn candidates_that_cannot_save_their_votes_do_not_block_the_queue() {
+        let mut timers = with_queued(10_000);
+
+        assert_eq!(run(&mut timers, 75, |_| true).len(), 2 * CAMPAIGNS_MAX);
+    }
+
+    #[test]
+    fn a_preferred_leader_has_a_bounded_head_start() {
+        let mut timers = with_queued(1);
+        let late = Monotonic(1) + PREFERRED_HEAD_START;
+        timers.queue(GroupId(2), Monotonic(1), Priority::PreferredLeader);
+        timers.queue(GroupId(3), late, Priority::PreferredLeader);
+
+        assert_eq!(run(&mut timers, 1, |_| true), [2, 1, 3].map(GroupId));
     }
 }
