@@ -55,6 +55,9 @@ impl Inspection {
         replicas: Arc<ReplicaQueries>,
     ) {
         let mut before = self.read_counters();
+        let mut disk_bytes = 0;
+        let mut measure_from = Monotonic::ZERO;
+
         loop {
             let wall = self.clock.now().wall.0;
             let wait = INTERVAL_MS - wall.rem_euclid(INTERVAL_MS);
@@ -80,9 +83,12 @@ impl Inspection {
 
             here.groups.truncate(GROUPS_MAX);
             let lags = lags(&self.view, &groups, &replicas, &here.groups).await;
-            let sizes = self.shards.sizes().await;
-            let far_future_logs = sizes.iter().flat_map(|shard| &shard.far_future_logs);
-            self.health.set_far_future_logs(far_future_logs.copied());
+
+            if now.at >= measure_from {
+                let (log_count, bytes) = self.measure_logs().await;
+                disk_bytes = bytes;
+                measure_from = now.at + MEASURE_PAUSE_PER_LOG * log_count;
+            }
 
             let sample = HistorySample {
                 time: (wall + wait) / 1000,
@@ -93,11 +99,7 @@ impl Inspection {
                     .as_ref()
                     .and_then(|it| p99_ms(it, before.latency.as_ref())),
                 lag: lags.iter().map(|(_, lag)| lag).sum(),
-                disk_bytes: sizes
-                    .iter()
-                    .flat_map(|shard| &shard.logs)
-                    .map(|(_, bytes)| bytes)
-                    .sum(),
+                disk_bytes,
             };
 
             let is_copy_due = sample.time % COPY_INTERVAL_SECONDS == 0;
@@ -108,6 +110,17 @@ impl Inspection {
                 self.copy_histories(&Inquiry::RecentHistory).await;
             }
         }
+    }
+
+    /// Returns the number of logs and their total size. Also updates the warning about far-future timestamps.
+    async fn measure_logs(&self) -> (u32, u64) {
+        let sizes = self.shards.sizes().await;
+        let far_future_logs = sizes.iter().flat_map(|shard| &shard.far_future_logs);
+        self.health.set_far_future_logs(far_future_logs.copied());
+
+        let logs = || sizes.iter().flat_map(|shard| &shard.logs);
+        let log_count = u32::try_from(logs().count()).unwrap_or(u32::MAX);
+        (log_count, logs().map(|(_, bytes)| bytes).sum())
     }
 
     /// Updates the copies of all brokers' samples, and returns the brokers that answered.
@@ -223,6 +236,9 @@ fn p99_ms(now: &DistributionSnapshot, before: Option<&DistributionSnapshot>) -> 
 }
 
 const INTERVAL_MS: i64 = 10_000;
+/// The time per log for which samples repeat the last disk usage, because measuring it visits every replica. Below
+/// 1,000 logs, each sample has its own measurement.
+const MEASURE_PAUSE_PER_LOG: Duration = Duration::from_millis(10);
 /// The number of intervals in an hour.
 const SAMPLES_MAX: usize = 360;
 /// The most consumer groups whose lag one broker adds up.
