@@ -9,11 +9,12 @@ import json
 import math
 import os
 import re
+import signal
 import subprocess
 import threading
 import time
 
-from harness import Cluster
+from harness import Cluster, wait_for
 
 MIB, GIB = 1 << 20, 1 << 30
 ALL = "all functions"
@@ -121,6 +122,20 @@ def first_logged(cluster, brokers, pattern, since):
                 if at >= since:
                     found[match[1]] = min(at, found.get(match[1], at))
     return found
+
+
+def system_calls(cluster, work):
+    """Counts the brokers' system calls by name while `work` runs. Needs strace."""
+    pids, table = [it.pid for it in cluster.processes.values()], cluster.directory / "calls"
+    tracer = subprocess.Popen(["strace", "-qfc", "-U", "name,calls", "-o", table, *(f"-p{pid}" for pid in pids)])
+    try:
+        wait_for("strace has attached", lambda: all(Process(pid).is_traced() for pid in pids))
+        work()
+    finally:
+        tracer.send_signal(signal.SIGINT)
+        tracer.wait()
+    rows = [line.split() for line in table.read_text().splitlines()]
+    return collections.Counter({name: int(count) for name, count in rows if count.isdigit() and name != "total"})
 
 
 def count_allocations(dump: str) -> int:
