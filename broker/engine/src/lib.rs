@@ -399,6 +399,7 @@ impl Engine {
                 drained: drained_sender.clone(),
                 busy: Arc::clone(&busy),
                 recorded: recorded.clone(),
+                descriptors: Arc::clone(&descriptors),
             };
 
             threads.push(ShardThread::spawn(

@@ -77,7 +77,7 @@ pub const FREE_WAIT_MAX: Duration = Duration::from_secs(600);
 /// cover the write-ahead journal, which may keep a segment open until it has fsynced that segment.
 pub const FREE_IN_USE_WAIT_MAX: Duration = LAP_AGE.saturating_mul(2);
 
-/// The number of threads that write and rename files.
+/// The fewest threads that write and rename files. More cores raise this and the other pools (`capacity.rs`).
 pub const FILE_THREADS: usize = 1;
 
 /// The number of threads that open logs. After a reboot they mostly wait for small reads, so more threads start faster.
@@ -221,8 +221,8 @@ pub const CLOCK_FILE_INTERVAL: Duration = Duration::from_secs(10);
 /// How long a metadata change waits for its commit.
 pub const METADATA_COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The default limit on connections to the gRPC listener (peers and clients), and to all Kafka listeners together.
-/// Further connections are closed. A low descriptor limit lowers it, and `--max-connections` raises it (`capacity.rs`).
+/// The most connections of one API that get descriptors set aside for them. The Kafka listeners share further
+/// descriptors with the logs, and `--max-connections` raises any limit (`capacity.rs`).
 pub const CONNECTIONS_MAX: usize = 2048;
 
 /// How often the broker writes to a test file to detect a hung disk, while nothing else is being fsynced. A test write

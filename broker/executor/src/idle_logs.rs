@@ -109,6 +109,27 @@ impl<D: Disk> OpenLogs<D> {
         }
     }
 
+    /// Changes the limit on open files. If more are open, closes those of all logs that await no fsync.
+    pub(crate) fn set_files_max(&mut self, files_max: usize) {
+        self.idle.files_max = files_max / 2;
+        self.idle.active_max = (self.idle.files_max / OPEN_FILES_MAX).max(1);
+
+        let logs = |list: &[GroupId], is_active: bool| -> usize {
+            list.iter()
+                .filter_map(|group| self.groups.get(group))
+                .filter(|open| open.is_active == is_active)
+                .map(|open| open.log.files_open())
+                .sum()
+        };
+        let files = logs(&self.idle.active, true) + logs(&self.idle.previously_active, false);
+
+        if files > files_max {
+            // The first call only ends the interval of the active logs.
+            self.close_unused();
+            self.close_unused();
+        }
+    }
+
     /// Closes all log files except those that await an fsync, to free descriptors for urgent work.
     pub(crate) fn close_files(&mut self) {
         self.groups.for_each_mut(|open| open.log.close_idle());

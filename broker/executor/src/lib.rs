@@ -191,6 +191,15 @@ impl<D: Disk> Executor<D> {
         self
     }
 
+    /// Changes the limit of [`Executor::with_files_max`], and closes files if too many are open. The journal keeps its
+    /// files until their lap ends.
+    pub fn set_files_max(&mut self, files_max: usize) {
+        if self.journal.limits.files != files_max.max(2) {
+            self.journal.limits.files = files_max.max(2);
+            self.logs.set_files_max(files_max);
+        }
+    }
+
     /// Sets the number of records at which the file of Raft terms and votes is rewritten to drop outdated records. See
     /// [`StateFile::rewritten_from`].
     #[must_use]

@@ -28,6 +28,7 @@ use tokio::sync::mpsc;
 use crate::background::preallocator::Allocations;
 use crate::background::sync_pool::SyncPool;
 use crate::background::thread_pool::ThreadPool;
+use crate::capacity::SharedDescriptors;
 use crate::limits;
 use crate::panic_guard::AbortOnPanic;
 use crate::telemetry::counters::Distribution;
@@ -62,6 +63,7 @@ pub(crate) struct ShardLinks {
     pub(crate) drained: mpsc::UnboundedSender<usize>,
     pub(crate) busy: Arc<ShardActivity>,
     pub(crate) recorded: Recorded,
+    pub(crate) descriptors: Arc<SharedDescriptors>,
 }
 
 /// One shard (a set of Raft groups), with its inbox and the executor that performs its I/O.
@@ -183,6 +185,10 @@ impl<S: PeerSender> ShardThread<S> {
     }
 
     fn turn(&mut self, now: Now) {
+        let links = &self.environment.links;
+        let files_max = links.descriptors.log_files() / links.shards.count();
+        self.executor.set_files_max(files_max);
+
         for completion in self.completions.drain(..) {
             match completion {
                 Completion::Event(event) => self.events.push(*event),

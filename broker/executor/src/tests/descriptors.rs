@@ -408,3 +408,36 @@ fn logs_stay_within_the_open_file_limit() {
         );
     }
 }
+
+#[test]
+fn lowering_the_file_limit_closes_logs_which_stay_writable() {
+    const MANY: u64 = 40;
+
+    let mut machine = Machine::new();
+    for group in (0..MANY).map(GroupId) {
+        machine.open(group);
+        machine.append_to(group, 1, &[1]);
+        machine.turn();
+        machine.finish_sync();
+    }
+    let files_open = |machine: &Machine| -> usize {
+        (0..MANY)
+            .map(|group| machine.executor.log(GroupId(group)).unwrap().files_open())
+            .sum()
+    };
+    assert!(files_open(&machine) > 24);
+
+    machine.executor.set_files_max(24);
+    assert!(files_open(&machine) <= 24);
+
+    for group in (0..MANY).map(GroupId) {
+        machine.append_to_at(group, 2, 1);
+        machine.turn();
+        machine.finish_sync();
+        assert_eq!(
+            machine.executor.log(group).unwrap().durable().index,
+            Index(2)
+        );
+    }
+    assert!(machine.world.failed.is_empty());
+}
