@@ -51,6 +51,8 @@ pub enum Completion {
     Readmitted(Readmitted),
     /// A request for the shard's sizes, for the metrics.
     Measure(oneshot::Sender<ShardSizes>),
+    /// A request for the bytes of each log, which is several times cheaper than `Measure`.
+    MeasureLogs(oneshot::Sender<Vec<(GroupId, u64)>>),
     /// A request to fsync, flush and exit.
     Stop,
 }

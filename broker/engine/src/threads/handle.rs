@@ -81,6 +81,17 @@ impl Shards {
         sizes
     }
 
+    /// Returns the bytes of each log. Skips a shard whose thread or disk hangs.
+    pub async fn log_sizes(&self) -> Vec<(GroupId, u64)> {
+        let mut sizes = Vec::new();
+        for shard in (0..self.count()).filter(|shard| !self.sinks.is_stuck(*shard)) {
+            let (sender, answer) = oneshot::channel();
+            self.notify(shard, Completion::MeasureLogs(sender));
+            sizes.extend(answer.await.unwrap_or_default());
+        }
+        sizes
+    }
+
     /// Checks for corruption at a log position where the background checksum scan found no valid entry. Returns true if
     /// the log is in use and intact there.
     pub async fn is_intact_at(&self, suspect: Suspect) -> bool {

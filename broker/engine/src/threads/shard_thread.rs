@@ -258,6 +258,7 @@ impl<S: PeerSender> ShardThread<S> {
                     oldest_transactions: self.shard.oldest_transactions(),
                     read_and_held: self.executor.bytes_held(),
                 })),
+                Completion::MeasureLogs(asker) => drop(asker.send(self.executor.log_sizes())),
                 Completion::Stop => self.stopping = true,
             }
         }

@@ -99,7 +99,7 @@ impl BalancerService {
     /// Returns the current sizes, with the traffic as of the last interval.
     pub(super) async fn own_report(&self) -> LoadReport {
         let load = &self.load;
-        let shards = load.shards.sizes().await;
+        let logs = load.shards.log_sizes().await;
         let machines = load.machines.footprints();
         let rates = load.rates.lock().clone();
 
@@ -122,8 +122,8 @@ impl BalancerService {
                 }),
             }
         };
-        let logs = shards.into_iter().flat_map(|shard| shard.logs);
         let replicas = logs
+            .into_iter()
             .filter(|(group, _)| *group != GroupId::COORDINATOR)
             .map(replica)
             .collect();
