@@ -15,6 +15,7 @@ pub mod digest;
 pub mod files;
 #[cfg(feature = "broker")]
 pub mod mapping;
+mod read_buffer;
 pub mod resolver;
 pub mod sasl;
 pub mod scram;

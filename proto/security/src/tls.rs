@@ -1,6 +1,7 @@
 //! TLS 1.2 and 1.3 with rustls and AWS-LC: the parts that both ends share, and the client side.
 
 use crate::files::{self, FileError};
+pub use crate::read_buffer::BufferedSocket;
 use crate::resolver::Resolver;
 use crate::trust::TrustStore;
 use futures_util::future::BoxFuture;
@@ -11,7 +12,7 @@ use rustls::{CipherSuite, ClientConfig, ConfigBuilder, WantsVerifier};
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
-use tokio::io::{AsyncRead, AsyncWrite, BufReader};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
@@ -32,9 +33,9 @@ pub fn provider() -> Arc<CryptoProvider> {
     Arc::new(provider)
 }
 
-/// Buffers a socket beneath TLS. rustls reads 4 KiB at a time, which would otherwise cost one system call each.
-pub fn read_ahead<S: AsyncRead>(socket: S) -> BufReader<S> {
-    BufReader::with_capacity(64 << 10, socket)
+/// Buffers a socket beneath TLS.
+pub const fn read_ahead<S: AsyncRead>(socket: S) -> BufferedSocket<S> {
+    BufferedSocket::new(socket)
 }
 
 /// Returns the builder from which every client configuration starts.
