@@ -5,11 +5,12 @@
 //! request starts after all earlier ones have completed. The table of APIs gives each API's [`Overlap`]. While a
 //! request is being handled, at most one small buffer is read from the socket. That read also detects a disconnect.
 
-use super::call::{Call, CloseReason, PendingResponse, ResponseFrames};
+use super::call::{Call, CloseReason, ResponseFrames};
 use super::dispatch::{ApiProperties, Overlap};
 use super::fetch_sessions::ConnectionId;
 use super::listener::ListenerState;
 use super::response_meter::ResponseMeter;
+use super::response_writer::{QueuedResponse, ResponseContent, write_responses};
 use super::sasl::SaslSession;
 use super::sequence_gaps::SequenceGaps;
 use super::{dispatch, metadata, permissions, request_lists};
@@ -29,20 +30,19 @@ use raftline_listener::protocol_mismatch::{ClientProtocol, go_away};
 use raftline_proto::access::QuotaKind;
 use raftline_services::admission::list_memory::ListSize;
 use raftline_services::admission::receive_memory::ReceiveMemory;
-use raftline_services::admission::response_memory::ResponseMemory;
 use raftline_services::admission::{Admitted, Denied};
 use raftline_services::inline_waker::poll_inline;
 use raftline_services::partitions::{ProduceFlow, with_batched_wakes};
 use raftline_services::request::RequestContext;
 use raftline_storage::pages_lost;
 use std::future::pending;
-use std::io::{self, IoSlice};
+use std::io;
 use std::net::SocketAddr;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
+use tokio::io::{AsyncRead, AsyncReadExt, ReadHalf};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::{Sleep, sleep, timeout};
 
@@ -161,23 +161,6 @@ struct ConnectionReader {
     /// How long to pause reading, because the client exceeded a quota. The response reported this throttle time.
     muted: Duration,
     gaps: Arc<Mutex<SequenceGaps>>,
-}
-
-/// A response that is queued for writing.
-struct QueuedResponse {
-    content: ResponseContent,
-    /// Held until the response is written.
-    memory: ResponseMemory,
-    /// The value of [`pages_lost`] before any records were read for this response. That counter grows when a
-    /// memory-mapped log page becomes unreadable and is replaced by zeros, so a higher value means that the records may
-    /// be corrupt.
-    lost_before: u64,
-}
-
-enum ResponseContent {
-    Encoded(ResponseFrames),
-    /// The response to a produce request, which is encoded once its batches have their results.
-    Pending(PendingResponse),
 }
 
 impl ConnectionReader {
@@ -699,110 +682,10 @@ async fn wait_for_disconnect(
     pending().await
 }
 
-/// Awaits each queued response and writes it to the socket, in request order. Returns once the connection's reader has
-/// ended and the queue is empty.
-async fn write_responses(
-    mut writer: WriteHalf<SecuredConnection>,
-    mut queue: mpsc::Receiver<QueuedResponse>,
-) -> Result<(), CloseReason> {
-    while let Some(QueuedResponse {
-        content,
-        mut memory,
-        lost_before,
-    }) = queue.recv().await
-    {
-        let answer = match content {
-            ResponseContent::Encoded(frames) => frames,
-            ResponseContent::Pending(later) => {
-                let frames = later.await?;
-                memory
-                    .try_overdraw(frames.iter().map(Bytes::len).sum())
-                    .map_err(CloseReason::refused)?;
-                memory.mark_unread();
-                frames
-            }
-        };
-
-        if pages_lost() != lost_before {
-            // Some of the response's bytes may now be zeros, and not every client verifies checksums.
-            let why = "a response was discarded, because part of a log file became unreadable and the \
-                response could be corrupt. The client can retry. Check this broker's disk, and run \
-                `raftline cluster health` to find affected partitions";
-            return Err(CloseReason::refused(why));
-        }
-
-        let mut writing = pin!(write_all(&mut writer, answer));
-        let mut written = timeout(limits::BLOCKED_WRITE_TIME, &mut writing).await;
-        if written.is_err() {
-            memory.mark_blocked();
-            written = timeout(
-                limits::KAFKA_WRITE_TIMEOUT - limits::BLOCKED_WRITE_TIME,
-                writing,
-            )
-            .await;
-        }
-
-        match written {
-            Ok(Ok(())) => {}
-            Ok(Err(error)) => return Err(CloseReason::Gone(error)),
-            Err(_) => {
-                let why = "the client is not reading its responses";
-                return Err(CloseReason::Gone(io::Error::new(
-                    io::ErrorKind::TimedOut,
-                    why,
-                )));
-            }
-        }
-    }
-
-    // The connection is finished, so a shutdown error does not matter.
-    drop(writer.shutdown().await);
-    Ok(())
-}
-
-/// Writes all buffers of a response with vectored writes, without copying them.
-async fn write_all(
-    writer: &mut WriteHalf<SecuredConnection>,
-    mut pieces: ResponseFrames,
-) -> io::Result<()> {
-    let mut first = 0;
-    let mut skip = 0;
-    pieces.retain(|piece| !piece.is_empty());
-
-    while first < pieces.len() {
-        let mut slices: Vec<_> = pieces[first..]
-            .iter()
-            .take(SLICES_MAX)
-            .map(|piece| IoSlice::new(piece))
-            .collect();
-        slices[0].advance(skip);
-
-        let mut written = writer.write_vectored(&slices).await?;
-        if written == 0 {
-            return Err(io::ErrorKind::WriteZero.into());
-        }
-
-        while written > 0 {
-            let left = pieces[first].len() - skip;
-            if written < left {
-                skip += written;
-                break;
-            }
-            written -= left;
-            first += 1;
-            skip = 0;
-        }
-    }
-
-    writer.flush().await
-}
-
-/// The most slices that Linux accepts in one write (`IOV_MAX`).
-const SLICES_MAX: usize = 1024;
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use tokio::io::AsyncWriteExt;
 
     #[tokio::test]
     async fn only_a_waiting_connection_frees_its_receive_buffer() {

@@ -41,6 +41,7 @@ mod quotas;
 mod reassignments;
 mod request_lists;
 mod response_meter;
+mod response_writer;
 mod sasl;
 mod sequence_gaps;
 mod share_fetch;

@@ -1,0 +1,131 @@
+//! Writes a Kafka connection's responses to its socket, in request order.
+
+use super::call::{CloseReason, PendingResponse, ResponseFrames};
+use crate::limits;
+use bytes::Bytes;
+use raftline_listener::connection_security::SecuredConnection;
+use raftline_services::admission::response_memory::ResponseMemory;
+use raftline_storage::pages_lost;
+use std::io::{self, IoSlice};
+use std::pin::pin;
+use tokio::io::{AsyncWriteExt, WriteHalf};
+use tokio::sync::mpsc;
+use tokio::time::timeout;
+
+/// A response that is queued for writing.
+pub(crate) struct QueuedResponse {
+    pub(crate) content: ResponseContent,
+    /// Held until the response is written.
+    pub(crate) memory: ResponseMemory,
+    /// The value of [`pages_lost`] before any records were read for this response. That counter grows when a
+    /// memory-mapped log page becomes unreadable and is replaced by zeros, so a higher value means that the records may
+    /// be corrupt.
+    pub(crate) lost_before: u64,
+}
+
+pub(crate) enum ResponseContent {
+    Encoded(ResponseFrames),
+    /// The response to a produce request, which is encoded once its batches have their results.
+    Pending(PendingResponse),
+}
+
+/// Awaits each queued response and writes it to the socket, in request order. Returns once the connection's reader has
+/// ended and the queue is empty.
+pub(crate) async fn write_responses(
+    mut writer: WriteHalf<SecuredConnection>,
+    mut queue: mpsc::Receiver<QueuedResponse>,
+) -> Result<(), CloseReason> {
+    while let Some(QueuedResponse {
+        content,
+        mut memory,
+        lost_before,
+    }) = queue.recv().await
+    {
+        let answer = match content {
+            ResponseContent::Encoded(frames) => frames,
+            ResponseContent::Pending(later) => {
+                let frames = later.await?;
+                memory
+                    .try_overdraw(frames.iter().map(Bytes::len).sum())
+                    .map_err(CloseReason::refused)?;
+                memory.mark_unread();
+                frames
+            }
+        };
+
+        if pages_lost() != lost_before {
+            // Some of the response's bytes may now be zeros, and not every client verifies checksums.
+            let why = "a response was discarded, because part of a log file became unreadable and the \
+                response could be corrupt. The client can retry. Check this broker's disk, and run \
+                `raftline cluster health` to find affected partitions";
+            return Err(CloseReason::refused(why));
+        }
+
+        let mut writing = pin!(write_all(&mut writer, answer));
+        let mut written = timeout(limits::BLOCKED_WRITE_TIME, &mut writing).await;
+        if written.is_err() {
+            memory.mark_blocked();
+            written = timeout(
+                limits::KAFKA_WRITE_TIMEOUT - limits::BLOCKED_WRITE_TIME,
+                writing,
+            )
+            .await;
+        }
+
+        match written {
+            Ok(Ok(())) => {}
+            Ok(Err(error)) => return Err(CloseReason::Gone(error)),
+            Err(_) => {
+                let why = "the client is not reading its responses";
+                return Err(CloseReason::Gone(io::Error::new(
+                    io::ErrorKind::TimedOut,
+                    why,
+                )));
+            }
+        }
+    }
+
+    // The connection is finished, so a shutdown error does not matter.
+    drop(writer.shutdown().await);
+    Ok(())
+}
+
+/// Writes all buffers of a response with vectored writes, without copying them.
+async fn write_all(
+    writer: &mut WriteHalf<SecuredConnection>,
+    mut pieces: ResponseFrames,
+) -> io::Result<()> {
+    let mut first = 0;
+    let mut skip = 0;
+    pieces.retain(|piece| !piece.is_empty());
+
+    while first < pieces.len() {
+        let mut slices: Vec<_> = pieces[first..]
+            .iter()
+            .take(SLICES_MAX)
+            .map(|piece| IoSlice::new(piece))
+            .collect();
+        slices[0].advance(skip);
+
+        let mut written = writer.write_vectored(&slices).await?;
+        if written == 0 {
+            return Err(io::ErrorKind::WriteZero.into());
+        }
+
+        while written > 0 {
+            let left = pieces[first].len() - skip;
+            if written < left {
+                skip += written;
+                break;
+            }
+            written -= left;
+            first += 1;
+            skip = 0;
+        }
+    }
+
+    writer.flush().await
+}
+
+/// The most slices that Linux accepts in one write (`IOV_MAX`).
+const SLICES_MAX: usize = 1024;
