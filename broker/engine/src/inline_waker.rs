@@ -2,19 +2,33 @@
 //! response costs less than waking another thread to write it (docs/decisions/0032).
 
 use parking_lot::Mutex;
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Wake, Waker};
 use tokio::runtime::Handle;
 
-thread_local!(static POLLS_INLINE: Cell<bool> = const { Cell::new(false) });
+thread_local! {
+    /// The [`poll_inline`] futures that were woken so far, while [`with_inline_polling`] collects them.
+    static WOKEN: RefCell<Option<Vec<Waker>>> = const { RefCell::new(None) };
+    static POLLS_INLINE: Cell<bool> = const { Cell::new(false) };
+}
 
-/// Runs `wake`, and polls inline any [`poll_inline`] future that it wakes. The caller must hold no lock that those futures
-/// take.
-pub(crate) fn with_inline_polling(wake: impl FnOnce()) {
-    POLLS_INLINE.set(true);
+/// Runs `wake`, and then polls inline up to `count_max` of the [`poll_inline`] futures that it has woken. Their tasks
+/// poll the others. The caller must hold no lock that those futures take.
+pub(crate) fn with_inline_polling(count_max: usize, wake: impl FnOnce()) {
+    WOKEN.set(Some(Vec::new()));
     wake();
+    let mut woken = WOKEN.take().unwrap_or_default();
+
+    for waker in woken.drain(count_max.min(woken.len())..) {
+        waker.wake();
+    }
+
+    POLLS_INLINE.set(true);
+    for waker in woken {
+        waker.wake();
+    }
     POLLS_INLINE.set(false);
 }
 
@@ -70,6 +84,11 @@ impl<F: Future> Stage<F> {
 
 impl<F: Future<Output: Send> + Send + 'static> Wake for InlineWaker<F> {
     fn wake(self: Arc<Self>) {
+        if WOKEN.with_borrow(Option::is_some) {
+            WOKEN.with_borrow_mut(|woken| woken.get_or_insert_default().push(self.into()));
+            return;
+        }
+
         if POLLS_INLINE.get()
             && let Some(mut stage) = self.stage.try_lock()
         {
@@ -124,9 +143,13 @@ mod tests {
         elsewhere(&|| ask.send(()).unwrap());
         assert_eq!(told.recv().await, Some(thread::current().id()));
 
-        let other = elsewhere(&|| with_inline_polling(|| ask.send(()).unwrap()));
+        let other = elsewhere(&|| with_inline_polling(1, || ask.send(()).unwrap()));
         assert_eq!(told.recv().await, Some(other));
-        with_inline_polling(|| drop(ask));
+
+        elsewhere(&|| with_inline_polling(0, || ask.send(()).unwrap()));
+        assert_eq!(told.recv().await, Some(thread::current().id()));
+
+        with_inline_polling(1, || drop(ask));
         assert_eq!(task.await.unwrap(), 7);
     }
 

@@ -46,7 +46,10 @@ pub const STANDBY_SLEEPS: u32 = 16;
 
 /// A shard thread writes Kafka produce responses to their sockets itself if one iteration of its event loop yields at
 /// most this many.
-pub const INLINE_REPLIES_MAX: usize = 2;
+pub const INLINE_REPLIES_MAX: usize = 16;
+
+/// The most connections to which a shard thread writes those responses itself. Each takes one write.
+pub const INLINE_CONNECTIONS_MAX: usize = 2;
 
 /// The longest delay of a non-urgent Raft message, which waits to share a socket write with another message to the same
 /// peer. Announcements of a new commit index and their replies are non-urgent.

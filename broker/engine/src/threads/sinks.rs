@@ -233,7 +233,16 @@ impl TurnReplies {
 
     /// Sends the buffered replies in order.
     pub(crate) fn send(&mut self, sinks: &Sinks, shard: usize) {
-        let are_few = self.0.len() <= limits::INLINE_REPLIES_MAX;
+        if self.0.is_empty() || self.0.len() > limits::INLINE_REPLIES_MAX {
+            self.deliver(sinks, shard);
+        } else {
+            inline_waker::with_inline_polling(limits::INLINE_CONNECTIONS_MAX, || {
+                self.deliver(sinks, shard);
+            });
+        }
+    }
+
+    fn deliver(&mut self, sinks: &Sinks, shard: usize) {
         for (request, reply) in self.0.drain(..) {
             let pending = sinks.0[shard].waiting.lock().remove(&request.0);
             if let Some((.., Some(timer))) = &pending {
@@ -241,9 +250,6 @@ impl TurnReplies {
             }
 
             match pending {
-                Some((sink, ..)) if are_few => {
-                    inline_waker::with_inline_polling(|| sink.send(reply))
-                }
                 Some((sink, ..)) => sink.send(reply),
                 // The shard was stuck, and the request has already received an error.
                 None => tracing::debug!(
