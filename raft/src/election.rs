@@ -78,6 +78,7 @@ impl Raft {
             return;
         }
 
+        self.note_campaign(now);
         match self.config.pre_vote {
             // A candidate whose round timed out also repeats the pre-vote, because it may be isolated by now.
             PreVote::On => self.start_pre_vote(now, outputs),

@@ -545,7 +545,7 @@ impl Raft {
 
         if let Err(nth) = self.up.binary_search(&node) {
             self.up.insert(nth, node);
-            self.note_peer_up(now, node);
+            self.note_peer_up(node);
         }
 
         match &mut self.state {

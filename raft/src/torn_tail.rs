@@ -9,6 +9,7 @@
 //! it knows where every voter's log ends. It then supports only a log that is at least as up to date as all others.
 //! Without a leader, every voter campaigns and thereby reports its last entry. The replica waits at most [`TORN_WAIT`]
 //! for a node that is down, and at most [`SILENT_WAIT`] for a node that is up but silent, whose replica must be closed.
+//! Silence counts only from the first campaign, because a caller with many groups may delay their election timers.
 
 use crate::limits::{SILENT_WAIT, TORN_WAIT};
 use crate::raft::Raft;
@@ -25,9 +26,8 @@ pub(crate) struct TornTailWait {
     since: Monotonic,
     /// The last entry that each peer reported, with the time of its latest report.
     ends: BTreeMap<NodeId, (Monotonic, EntryId)>,
-    /// For each peer whose node came up while this replica was collecting the peers' log ends, the last time at which
-    /// it did.
-    up_since: BTreeMap<NodeId, Monotonic>,
+    /// For each peer, the first campaign since its latest report, and since its node came up.
+    silent_since: BTreeMap<NodeId, Monotonic>,
 }
 
 impl TornTailWait {
@@ -35,7 +35,7 @@ impl TornTailWait {
         Self {
             since,
             ends: BTreeMap::new(),
-            up_since: BTreeMap::new(),
+            silent_since: BTreeMap::new(),
         }
     }
 
@@ -53,28 +53,38 @@ impl TornTailWait {
             return *end <= last;
         }
 
-        let silent_since = last_report
-            .map(|(at, _)| *at)
-            .max(self.up_since.get(&voter).copied());
-        match is_up {
-            true => now >= self.since.max(silent_since.unwrap_or_default()) + SILENT_WAIT,
-            false => now >= self.since + TORN_WAIT,
+        if is_up {
+            let silent_since = self.silent_since.get(&voter);
+            silent_since.is_some_and(|at| now >= *at + SILENT_WAIT)
+        } else {
+            now >= self.since + TORN_WAIT
         }
     }
 }
 
 impl Raft {
-    /// Records when a peer's node came up.
-    pub(crate) fn note_peer_up(&mut self, now: Monotonic, node: NodeId) {
+    /// Records that a peer's node came up.
+    pub(crate) fn note_peer_up(&mut self, node: NodeId) {
         if let Some(wait) = &mut self.torn_wait {
-            wait.up_since.insert(node, now);
+            wait.silent_since.remove(&node);
+        }
+    }
+
+    /// Records that this replica or another one campaigns, which a voter with a longer log answers with its own campaign.
+    pub(crate) fn note_campaign(&mut self, now: Monotonic) {
+        if let Some(wait) = &mut self.torn_wait {
+            for voter in self.log.membership().electors() {
+                wait.silent_since.entry(voter).or_insert(now);
+            }
         }
     }
 
     /// Records the last entry from a peer's vote or pre-vote request.
     pub(crate) fn note_log_end(&mut self, now: Monotonic, from: NodeId, last: EntryId) {
+        self.note_campaign(now);
         if let Some(wait) = &mut self.torn_wait {
             wait.ends.insert(from, (now, last));
+            wait.silent_since.remove(&from);
         }
     }
 

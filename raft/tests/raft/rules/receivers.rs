@@ -616,6 +616,19 @@ fn torn_replica_elects_no_leader_until_it_knows_all_log_ends() {
     replica.now = replica.now + SILENT_WAIT;
     assert!(ask(&mut replica, A, id(1, 2)));
 
+    // B is up, but the first campaign is late, as on brokers that queue the elections of many groups.
+    let mut replica = torn();
+    replica.step(Input::PeerUp { node: B });
+    replica.now = replica.now + TORN_WAIT;
+    assert!(
+        !ask(&mut replica, A, id(1, 2)),
+        "B has had no reason to report"
+    );
+    assert!(ask(&mut replica, B, id(1, 3)));
+
+    replica.now = replica.now + TORN_WAIT;
+    assert!(!ask(&mut replica, A, id(1, 2)), "B may report again");
+
     // No other log is longer, so the torn tail lost no committed entry.
     let mut replica = torn();
     assert!(!ask(&mut replica, A, id(1, 2)));
