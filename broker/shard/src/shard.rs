@@ -273,7 +273,9 @@ impl Shard {
             if let Some(since) = expired
                 && !core::mem::take(&mut replica.group.has_outdated_rival)
             {
-                let priority = if replica.group.awaits_leadership() {
+                let priority = if replica.group.leading.is_some() {
+                    Priority::Leader
+                } else if replica.group.awaits_leadership() {
                     Priority::PreferredLeader
                 } else {
                     Priority::Normal

@@ -21,8 +21,10 @@ pub(crate) struct Timers {
     pub commit_notices: SharedTimer,
     retention_at: Option<Monotonic>,
     /// The Raft groups whose timer has expired, but that must wait because only a limited number may start an election
-    /// or probe a follower per interval. Each has its place in the order, and the time at which its timer expired.
+    /// per interval. Each has its place in the order, and the time at which its timer expired.
     queued: BTreeSet<(Monotonic, GroupId, Monotonic)>,
+    /// The same for leaders that must probe a follower. They do not wait for running campaigns.
+    queued_leaders: BTreeSet<(Monotonic, GroupId, Monotonic)>,
     /// The groups that left `queued` and may still await votes, each with the time at which it stops counting. At most
     /// [`CAMPAIGNS_MAX`].
     campaigns: BTreeMap<GroupId, Monotonic>,
@@ -34,6 +36,7 @@ pub(crate) struct Timers {
 /// The urgency of a Raft group whose timer has expired.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Priority {
+    Leader,
     PreferredLeader,
     Normal,
 }
@@ -42,7 +45,11 @@ impl Timers {
     /// Returns the earliest deadline.
     pub fn first(&self) -> Option<Monotonic> {
         let group = self.groups.first().map(|(deadline, _)| *deadline);
-        let queued = self.queued.first().map(|_| self.stagger.0);
+        let queued = self
+            .queued
+            .first()
+            .or(self.queued_leaders.first())
+            .map(|_| self.stagger.0);
         earliest([
             group,
             queued,
@@ -57,6 +64,7 @@ impl Timers {
     pub fn len(&self) -> usize {
         self.groups.len()
             + self.queued.len()
+            + self.queued_leaders.len()
             + self.commit_hints.groups.len()
             + self.in_sync_checks.groups.len()
             + self.commit_notices.groups.len()
@@ -85,13 +93,14 @@ impl Timers {
     /// Queues a Raft group whose timer expired at `since`. It must wait because only a limited number of groups may
     /// start an election or probe a follower per interval.
     pub fn queue(&mut self, group: GroupId, since: Monotonic, priority: Priority) {
-        let place = match priority {
-            Priority::PreferredLeader => since,
-            Priority::Normal => since + PREFERRED_HEAD_START,
+        let (queue, place) = match priority {
+            Priority::Leader => (&mut self.queued_leaders, since),
+            Priority::PreferredLeader => (&mut self.queued, since),
+            Priority::Normal => (&mut self.queued, since + PREFERRED_HEAD_START),
         };
 
+        queue.insert((place, group, since));
         self.end_campaign(group);
-        self.queued.insert((place, group, since));
     }
 
     /// Stops counting the group's campaign, if it has one.
@@ -115,11 +124,25 @@ impl Timers {
         now: Monotonic,
         is_due: impl Fn(GroupId, Monotonic) -> bool,
     ) -> Option<GroupId> {
-        while self.stagger.1 < STAGGERED_AT_ONCE && self.campaigns.len() < CAMPAIGNS_MAX {
-            let (_, group, since) = self.queued.pop_first()?;
+        while self.stagger.1 < STAGGERED_AT_ONCE {
+            let first_leader = self.queued_leaders.first();
+            let is_campaign = self.campaigns.len() < CAMPAIGNS_MAX
+                && self
+                    .queued
+                    .first()
+                    .is_some_and(|first| first_leader.is_none_or(|leader| first < leader));
+
+            let (_, group, since) = if is_campaign {
+                self.queued.pop_first()?
+            } else {
+                self.queued_leaders.pop_first()?
+            };
+
             if is_due(group, since) {
                 self.stagger.1 += 1;
-                self.campaigns.insert(group, now + CAMPAIGN_COUNTED_MAX);
+                if is_campaign {
+                    self.campaigns.insert(group, now + CAMPAIGN_COUNTED_MAX);
+                }
                 return Some(group);
             }
         }
@@ -224,6 +247,15 @@ mod tests {
         let mut timers = with_queued(10_000);
 
         assert_eq!(run(&mut timers, 75, |_| true).len(), 2 * CAMPAIGNS_MAX);
+    }
+
+    #[test]
+    fn a_leader_does_not_wait_for_running_campaigns() {
+        let mut timers = with_queued(10_000);
+        run(&mut timers, 10, |_| true);
+
+        timers.queue(GroupId(20_000), Monotonic(1), Priority::Leader);
+        assert_eq!(run(&mut timers, 1, |_| true), [GroupId(20_000)]);
     }
 
     #[test]
