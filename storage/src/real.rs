@@ -7,7 +7,7 @@ use crate::map::Map;
 use crate::mounts;
 use crate::segment::SEGMENT_HEADER_BYTES;
 use bytes::Bytes;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock};
 use raftline_proto::time::Timestamp;
 use rustix::buffer::spare_capacity;
 use smallvec::SmallVec;
@@ -36,7 +36,38 @@ pub struct RealDisk {
     uses_direct_io: bool,
     held: BytesInMemory,
     /// The directories whose descriptors are currently held.
-    dirs: Arc<Mutex<BTreeMap<PathBuf, Weak<File>>>>,
+    dirs: Arc<Mutex<BTreeMap<PathBuf, Weak<OpenDir>>>>,
+}
+
+/// A directory's descriptor, which several threads may fsync at once.
+#[derive(Debug)]
+struct OpenDir {
+    file: File,
+    /// Set permanently by the first failed fsync. Every running fsync holds a read lock.
+    has_failed: RwLock<AtomicBool>,
+}
+
+impl OpenDir {
+    fn open(dir: &Path) -> io::Result<Arc<Self>> {
+        Ok(Arc::new(Self {
+            file: File::open(dir)?,
+            has_failed: RwLock::default(),
+        }))
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        let has_failed = self.has_failed.read();
+        self.file
+            .sync_all()
+            .inspect_err(|_| has_failed.store(true, Ordering::Relaxed))?;
+        drop(has_failed);
+
+        // The kernel reports an error to only one of the concurrent fsyncs, so wait for their results.
+        if *self.has_failed.write().get_mut() {
+            return Err(io::Error::other("an earlier sync of this directory failed"));
+        }
+        Ok(())
+    }
 }
 
 impl RealDisk {
@@ -149,7 +180,7 @@ impl Disk for RealDisk {
         if let Some(directory) = dirs.get(dir).and_then(Weak::upgrade) {
             return Ok(directory);
         }
-        let directory = Arc::new(File::open(dir).map_err(|error| named(dir, &error))?);
+        let directory = OpenDir::open(dir).map_err(|error| named(dir, &error))?;
         dirs.retain(|_, handle| handle.strong_count() > 0);
         dirs.insert(dir.to_path_buf(), Arc::downgrade(&directory));
         Ok(directory)
@@ -157,9 +188,9 @@ impl Disk for RealDisk {
 
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
         let open_dir = self.dirs.lock().get(dir).and_then(Weak::upgrade);
-        let directory = open_dir.map_or_else(|| File::open(dir).map(Arc::new), Ok);
+        let directory = open_dir.map_or_else(|| OpenDir::open(dir), Ok);
         directory
-            .and_then(|directory| directory.sync_all())
+            .and_then(|directory| directory.sync())
             .map_err(|error| named(dir, &error))
     }
 
@@ -596,6 +627,23 @@ mod tests {
             disk.bytes_held()
         );
         assert!(held.iter().all(|bytes| *bytes == written));
+    }
+
+    #[test]
+    fn a_directory_fails_every_fsync_after_another_thread_has_received_its_error() {
+        let directory = tempfile::tempdir().unwrap();
+        let open = OpenDir::open(directory.path()).unwrap();
+        open.sync().unwrap();
+
+        std::thread::scope(|scope| {
+            let failing_sync = open.has_failed.read();
+            let concurrent = std::thread::Builder::new().spawn_scoped(scope, || open.sync());
+            failing_sync.store(true, Ordering::Relaxed);
+            drop(failing_sync);
+
+            assert!(concurrent.unwrap().join().unwrap().is_err());
+        });
+        assert!(open.sync().is_err());
     }
 
     #[test]

@@ -250,7 +250,7 @@ impl<D: Disk> Executor<D> {
         }
     }
 
-    /// Returns the next job that repairs a log. Call this only while no batch of fsyncs is running. A log is skipped
+    /// Returns the next job that repairs a log. Run it only after the sync rounds that are running now. A log is skipped
     /// until its group's term and vote are fsynced, because Raft assumes that they are durable when the repaired log is
     /// reopened.
     pub(crate) fn next_repair(&mut self) -> Option<RepairJob<D>> {
