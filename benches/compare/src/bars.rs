@@ -3,6 +3,7 @@
 //! limit.
 
 use crate::cases::{CONSUME_LARGE, CONSUME_SMALL, Case, FLAT, KEYED, PACED};
+use crate::conditions::Conditions;
 use crate::limits::Limits;
 use crate::results::{Results, Turn, median, quotient, range};
 use crate::systems::System::{
@@ -47,8 +48,13 @@ pub enum Verdict {
     NotMeasured,
 }
 
-/// Evaluates all performance targets. The list and its order do not depend on which workloads were measured.
+/// Evaluates all performance targets. The list and its order do not depend on which workloads were measured. The
+/// list is empty under any conditions, because the targets were set without them.
 pub fn bars(results: &Results) -> Vec<Bar> {
+    if results.conditions != Conditions::default() {
+        return Vec::new();
+    }
+
     let mut judge = Judge {
         results,
         bars: Vec::new(),
@@ -268,19 +274,12 @@ mod tests {
         let turn = |&records| Turn {
             seconds: 1.0,
             records,
-            unsent: 0,
-            records_a_batch: None,
             cores: Cores {
                 brokers: 1.5,
-                compiling: 0.0,
                 load: 0.5,
-                idle_systems: 0.0,
-                rest: 0.0,
-                stolen: 0.0,
+                ..Cores::default()
             },
-            latency: None,
-            consumer_costs: None,
-            rates: Vec::new(),
+            ..Turn::default()
         };
 
         Row {

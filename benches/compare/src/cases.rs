@@ -5,6 +5,7 @@ use crate::load::{Load, Pace};
 use crate::options::Options;
 use crate::results::{Results, Turn};
 use crate::systems::{ClusterKind, System};
+use crate::turn::QUIET_RATE;
 use clap::ValueEnum;
 use serde::Serialize;
 
@@ -13,10 +14,14 @@ use serde::Serialize;
 pub enum Scenario {
     /// 2,000 records a second over 16 partitions, no linger.
     Paced,
+    /// 2,000 single-record requests a second, with no limit on the requests in flight.
+    Requests,
     /// One record at a time.
     Single,
     /// Maximum throughput over 16 partitions.
     Flat,
+    /// Maximum throughput beside a producer of 50 records a second, against that alone.
+    Quiet,
     /// Half of each Kafka configuration's maximum throughput; implies `flat`.
     Half,
     /// Raftline at a fixed and at the maximum rate over many partitions; implies `paced` and `flat`.
@@ -33,6 +38,12 @@ pub enum Scenario {
     Fixed,
     /// The broker CPU that a consumer adds per record, at 200 records a second over 16 and over many partitions.
     ConsumerCost,
+    /// The CPU of --idle-partitions, and their restart after kill -9 of all brokers; measured once.
+    Idle,
+    /// How many of --connections one broker serves, and their memory; measured once.
+    Connections,
+    /// Mixed load for --soak-seconds, which fails if memory, descriptors or latency grow.
+    Soak,
 }
 
 /// One workload applied to several systems, which becomes one table of the report.
@@ -41,6 +52,8 @@ pub enum Scenario {
 pub enum Case {
     Paced { partitions: u32 },
     Keyed { partitions: u32 },
+    Requests,
+    Quiet,
     Single,
     Flat { partitions: u32 },
     Half { of: System },
@@ -56,9 +69,15 @@ pub enum Case {
 #[serde(rename_all = "kebab-case")]
 pub enum Work {
     Produce(Load),
-    Fixed { partitions: u32 },
+    /// The load alone, and then beside a quiet producer.
+    Quiet(Load),
+    Fixed {
+        partitions: u32,
+    },
     ConsumerCost(Load),
-    Consume { batch_records: u32 },
+    Consume {
+        batch_records: u32,
+    },
 }
 
 impl Case {
@@ -72,11 +91,17 @@ impl Case {
         if has(&[Scenario::Paced, Scenario::Partitions]) {
             cases.push(PACED);
         }
+        if has(&[Scenario::Requests]) {
+            cases.push(Self::Requests);
+        }
         if has(&[Scenario::Single]) {
             cases.push(Self::Single);
         }
         if has(&[Scenario::Flat, Scenario::Half, Scenario::Partitions]) {
             cases.push(FLAT);
+        }
+        if has(&[Scenario::Quiet]) {
+            cases.push(Self::Quiet);
         }
 
         if has(&[Scenario::Half]) {
@@ -133,9 +158,12 @@ impl Case {
             | Self::Fixed { partitions }
             | Self::ConsumerCost { partitions } => partitions,
             Self::Single => 1,
-            Self::Half { .. } | Self::Sweep { .. } | Self::EndToEnd | Self::Consume { .. } => {
-                PARTITIONS
-            }
+            Self::Requests
+            | Self::Quiet
+            | Self::Half { .. }
+            | Self::Sweep { .. }
+            | Self::EndToEnd
+            | Self::Consume { .. } => PARTITIONS,
         }
     }
 
@@ -153,7 +181,7 @@ impl Case {
     /// Rates a turn by the case's main figure. Higher is better.
     pub fn score(self, turn: &Turn) -> Option<f64> {
         match self {
-            Self::Flat { .. } => Some(turn.records_per_second()),
+            Self::Flat { .. } | Self::Quiet => Some(turn.records_per_second()),
             Self::Consume { .. } | Self::Fixed { .. } | Self::ConsumerCost { .. } => {
                 turn.records_per_broker_second()
             }
@@ -162,6 +190,7 @@ impl Case {
             | Self::Single
             | Self::Half { .. }
             | Self::Sweep { .. }
+            | Self::Requests
             | Self::EndToEnd => Some(-turn.p50()?),
         }
     }
@@ -197,9 +226,11 @@ impl Case {
                 | Self::Flat { .. }
                 | Self::Single
                 | Self::Sweep { .. } => true,
-                Self::EndToEnd => {
-                    is_raftline || matches!(system, System::Kafka | System::KafkaJava)
+                Self::Requests => {
+                    system.uses_librdkafka() || matches!(system, System::Nats | System::NatsSync)
                 }
+                Self::Quiet => !system.uses_java(),
+                Self::EndToEnd => *system != System::Rabbitmq,
                 Self::Fixed { .. } => {
                     matches!(system, System::Raftline | System::Baseline | System::Kafka)
                 }
@@ -228,18 +259,20 @@ impl Case {
             partitions: self.partitions(),
             is_keyed: matches!(self, Self::Keyed { .. } | Self::Sweep { .. }),
             is_end_to_end: self == Self::EndToEnd,
+            is_unbatched: self == Self::Requests,
             pace,
             linger_ms,
         };
         let produce = |pace, linger_ms| Work::Produce(load(pace, linger_ms));
 
         Some(match self {
-            Self::Paced { .. } => produce(Pace::Rate(PACED_RATE), 0),
+            Self::Paced { .. } | Self::Requests => produce(Pace::Rate(PACED_RATE), 0),
             Self::Keyed { .. } => produce(Pace::Rate(BUSY_RATE.into()), 0),
             Self::Sweep { rate } => produce(Pace::Rate(rate.into()), 0),
             Self::EndToEnd => produce(Pace::Rate(END_TO_END_RATE), 0),
             Self::Single => produce(Pace::OneAtATime, 0),
             Self::Flat { .. } => produce(Pace::FlatOut, LINGER_MS_DEFAULT),
+            Self::Quiet => Work::Quiet(load(Pace::FlatOut, LINGER_MS_DEFAULT)),
             Self::Fixed { partitions } => Work::Fixed { partitions },
             Self::ConsumerCost { .. } => {
                 Work::ConsumerCost(load(Pace::Rate(CONSUMER_COST_RATE), 0))
@@ -268,6 +301,8 @@ impl Case {
             Self::ConsumerCost { partitions } => {
                 format!("Cost of a consumer over {partitions} partitions")
             }
+            Self::Requests => format!("{PACED_RATE} single-record requests/s"),
+            Self::Quiet => format!("Flat out beside a producer of {QUIET_RATE} records/s"),
             Self::Single => "One record at a time".into(),
             Self::Flat { partitions } => format!("Flat out over {partitions} partitions"),
             Self::Half { of } => format!("Half of the maximum of {}", of.label()),

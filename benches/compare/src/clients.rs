@@ -1,25 +1,34 @@
 //! A common interface to each system's client, to create a topic, produce to it and delete it.
 
 mod batches;
+mod connection;
 mod fixed;
 mod java;
 pub mod librdkafka;
 pub mod native;
 mod nats;
+mod probe;
 mod rabbitmq;
 mod sink;
 mod subscriber;
+mod tiers;
 mod wire;
 
+pub use connection::Connection;
 pub use fixed::FixedProducer;
 pub use java::JavaClient;
+pub use probe::write_to_every_partition;
 pub use sink::Sink;
 pub use subscriber::Subscriber;
+pub use tiers::records_only_in_bucket;
 
 use crate::cases::PARTITIONS;
 use crate::clusters::Cluster;
+use crate::conditions::Conditions;
 use crate::load::{Due, Load, Pace, Producer, Tally};
 use crate::systems::{ClusterKind, System};
+use crate::values;
+use bytes::Bytes;
 use std::cell::RefCell;
 use std::fmt::Display;
 use std::sync::Arc;
@@ -37,12 +46,42 @@ pub struct Topic<'a> {
     pub earlier_turns: RefCell<Vec<u64>>,
 }
 
-impl Topic<'_> {
+impl<'a> Topic<'a> {
+    /// Describes a topic, without creating it.
+    pub fn new(
+        system: System,
+        cluster: &'a Cluster,
+        runtime: &'a Runtime,
+        name: &str,
+        partitions: u32,
+    ) -> Self {
+        Self {
+            system,
+            cluster,
+            runtime,
+            name: name.into(),
+            partitions,
+            earlier_turns: RefCell::default(),
+        }
+    }
+
+    pub fn conditions(&self) -> Conditions {
+        self.cluster.environment.conditions
+    }
+
+    /// Returns new values for a [`crate::load::Sender`].
+    pub fn values(&self) -> Bytes {
+        values::pool(self.conditions().compression)
+    }
+
     /// Creates the topic, and waits until all replicas exist.
     pub fn create(&self) -> anyhow::Result<()> {
         match self.cluster.kind {
+            ClusterKind::Kafka if self.system == System::KafkaFlush => {
+                librdkafka::create(self, &[("flush.messages", "1")])
+            }
             ClusterKind::Raftline | ClusterKind::Baseline | ClusterKind::Kafka => {
-                librdkafka::create(self)
+                librdkafka::create(self, &[])
             }
             ClusterKind::Nats | ClusterKind::NatsSync => nats::create(self),
             ClusterKind::Rabbitmq => rabbitmq::create(self),
@@ -66,7 +105,7 @@ impl Topic<'_> {
             }
             ClusterKind::Raftline | ClusterKind::Baseline | ClusterKind::Kafka => {
                 librdkafka::producer(
-                    &librdkafka::producer_config(self.cluster.ports, load),
+                    &librdkafka::producer_config(self.cluster, load),
                     &self.name,
                     tally,
                 )
@@ -76,15 +115,17 @@ impl Topic<'_> {
         }
     }
 
-    /// Starts a consumer that reports each record's arrival to `tally`.
-    pub fn subscriber(&self, tally: &Arc<Tally>) -> anyhow::Result<Box<dyn Subscriber>> {
-        let tally = tally.clone();
-        let on_value = move |value: &[u8]| tally.note_arrival(value);
-
+    /// Starts a consumer that passes each record's value to `on_value`.
+    pub fn subscriber(
+        &self,
+        on_value: impl Fn(&[u8]) -> anyhow::Result<()> + Send + 'static,
+    ) -> anyhow::Result<Box<dyn Subscriber>> {
         if self.system.uses_librdkafka() {
             librdkafka::subscriber(self, on_value)
-        } else {
+        } else if self.system == System::RaftlineNative {
             native::subscriber(self, on_value)
+        } else {
+            nats::subscriber(self, on_value)
         }
     }
 
@@ -110,6 +151,8 @@ pub fn window(system: System, load: Load) -> usize {
         _ if load.pace == Pace::OneAtATime => 1,
         // These systems send one request per record, so a larger window would only fill their buffers.
         System::Nats | System::NatsSync | System::Rabbitmq => 4096,
+        // Two seconds of load. A system that is further behind would need minutes for a longer queue.
+        _ if load.is_unbatched => 4096,
         // The size of librdkafka's default queue. With 10,000 partitions it limits a batch to 10 records.
         _ if load.partitions > PARTITIONS => 100_000,
         _ => 30_000,
@@ -117,15 +160,19 @@ pub fn window(system: System, load: Load) -> usize {
 }
 
 /// Describes the client's linger, batch and in-flight settings for the report.
-pub fn settings(system: System, load: Load) -> String {
+pub fn settings(system: System, load: Load, conditions: Conditions) -> String {
     let own = match system {
         System::Raftline
         | System::Kafka
         | System::KafkaFlush
         | System::Baseline
-        | System::ClientAlone => librdkafka::settings(load),
+        | System::ClientAlone => librdkafka::settings(load, conditions),
         System::RaftlineNative => native::settings(),
         System::RaftlineJava | System::KafkaJava => java::settings(load),
+        System::Nats | System::NatsSync if conditions.is_idempotent => {
+            "async-nats: no linger, no batches, sent to the leader, deduplicated by Nats-Msg-Id"
+                .into()
+        }
         System::Nats | System::NatsSync => {
             "async-nats: no linger, no batches, sent to the leader".into()
         }

@@ -4,16 +4,17 @@
 //! client accepts the record later. A pause therefore affects every record that was due during it.
 
 use crate::clock::{self, PATIENCE};
+use crate::values::POOL_RECORDS;
 use anyhow::{Context as _, anyhow, bail};
 use bytes::Bytes;
 use hdrhistogram::Histogram;
 use parking_lot::{Condvar, Mutex};
-use rand::RngCore as _;
 use serde::Serialize;
 use std::fmt::Display;
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::num::NonZeroU64;
 use std::ops::Range;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 /// A produce workload. All partitions are active.
@@ -24,9 +25,25 @@ pub struct Load {
     pub is_keyed: bool,
     /// Whether a record's latency ends when a consumer receives it. Otherwise it ends with the acknowledgement.
     pub is_end_to_end: bool,
+    /// Whether each record is sent in a request of its own, with no limit on the requests in flight.
+    pub is_unbatched: bool,
     pub pace: Pace,
     /// The linger time, which only librdkafka and the Java client use.
     pub linger_ms: u32,
+}
+
+impl Load {
+    /// Returns a load whose partitions alternate, and whose latency ends with the acknowledgement.
+    pub const fn plain(partitions: u32, pace: Pace, linger_ms: u32) -> Self {
+        Self {
+            partitions,
+            is_keyed: false,
+            is_end_to_end: false,
+            is_unbatched: false,
+            pace,
+            linger_ms,
+        }
+    }
 }
 
 /// The rule that determines when the next record is due.
@@ -141,6 +158,11 @@ impl Tally {
         self.counts.lock().latencies_us.clone()
     }
 
+    /// Returns the latencies so far, and forgets them.
+    pub fn take_latencies_us(&self) -> Histogram<u64> {
+        std::mem::replace(&mut self.counts.lock().latencies_us, latency_histogram())
+    }
+
     fn due(&self, moment: Instant) -> Due {
         Due(usize::try_from((moment - self.origin).as_nanos())
             .expect("a load is shorter than 500 years"))
@@ -190,7 +212,7 @@ impl Counts {
     }
 }
 
-/// A driver that feeds a producer with random, incompressible values.
+/// A driver that feeds a producer with values from a [pool](crate::values::pool).
 pub struct Sender<'a> {
     producer: &'a mut dyn Producer,
     tally: &'a Tally,
@@ -207,17 +229,16 @@ impl<'a> Sender<'a> {
         tally: &'a Tally,
         load: Load,
         window: usize,
+        pool: Bytes,
     ) -> Self {
         tally.counts.lock().is_end_to_end = load.is_end_to_end;
 
-        let mut pool = vec![0; POOL_RECORDS * RECORD_BYTES];
-        rand::rng().fill_bytes(&mut pool);
         Self {
             producer,
             tally,
             load,
             window,
-            pool: pool.into(),
+            pool,
             sent: 0,
         }
     }
@@ -236,6 +257,17 @@ impl<'a> Sender<'a> {
         let start = clock::now();
         let from = start + timing.lead_in;
         self.run(start, from..from + timing.measured)
+    }
+
+    /// Sends and measures records until `is_done`. It checks that flag after each `span`, once all records are
+    /// acknowledged.
+    pub fn run_until(&mut self, is_done: &AtomicBool, span: Duration) -> anyhow::Result<()> {
+        let mut start = clock::now();
+        while !is_done.load(Ordering::Relaxed) {
+            self.run(start, start..start + span)?;
+            start += span;
+        }
+        Ok(())
     }
 
     /// Sends records from `start` to the end of `measured`, and waits for all acknowledgements. Returns the number of
@@ -321,7 +353,6 @@ pub fn latency_histogram() -> Histogram<u64> {
 pub const RECORD_BYTES: usize = 1024;
 const KEYS: usize = 100_000;
 const KEY_HASHER: BuildHasherDefault<DefaultHasher> = BuildHasherDefault::new();
-const POOL_RECORDS: usize = 4099;
 const LATENCY_US_MAX: u64 = 3_600_000_000;
 /// The time after the end of the load during which overdue records are still sent.
 const CATCH_UP: Duration = Duration::from_secs(2);
@@ -332,6 +363,7 @@ const SLEEP_MIN: Duration = Duration::from_micros(200);
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::values::pool;
 
     /// A producer that completes each record immediately.
     struct AtOnce<'a>(&'a Tally, Result<(), &'static str>);
@@ -343,13 +375,7 @@ mod tests {
         }
     }
 
-    const LOAD: Load = Load {
-        partitions: 1,
-        is_keyed: false,
-        is_end_to_end: false,
-        pace: Pace::Rate(1000.0),
-        linger_ms: 0,
-    };
+    const LOAD: Load = Load::plain(1, Pace::Rate(1000.0), 0);
 
     /// Runs one second of load that starts `late` behind schedule. Returns the unsent count and the latencies.
     fn behind(late: Duration) -> (u64, Histogram<u64>) {
@@ -359,7 +385,7 @@ mod tests {
             ..Tally::new()
         };
         let mut producer = AtOnce(&tally, Ok(()));
-        let unsent = Sender::new(&mut producer, &tally, LOAD, 1)
+        let unsent = Sender::new(&mut producer, &tally, LOAD, 1, pool(None))
             .run(start, start..start + Duration::from_secs(1));
         (unsent.unwrap(), tally.latencies_us())
     }
@@ -390,7 +416,7 @@ mod tests {
             ..LOAD
         };
 
-        let unsent = Sender::new(&mut AtOnce(&tally, Ok(())), &tally, load, 1)
+        let unsent = Sender::new(&mut AtOnce(&tally, Ok(())), &tally, load, 1, pool(None))
             .run(start, start..start + Duration::from_secs(1))
             .unwrap();
         assert_eq!(tally.latencies_us().len(), unsent);
@@ -403,9 +429,15 @@ mod tests {
     #[test]
     fn a_record_that_fails_fails_the_load() {
         let tally = Tally::new();
-        let error = Sender::new(&mut AtOnce(&tally, Err("no room")), &tally, LOAD, 8)
-            .fill(3)
-            .unwrap_err();
+        let error = Sender::new(
+            &mut AtOnce(&tally, Err("no room")),
+            &tally,
+            LOAD,
+            8,
+            pool(None),
+        )
+        .fill(3)
+        .unwrap_err();
         assert_eq!(error.to_string(), "a record failed: no room");
     }
 }

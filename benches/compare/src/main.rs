@@ -2,15 +2,18 @@
 //! raw performance and with Raftline's performance targets (called bars). README.md explains how to run it and how to
 //! read the report.
 //!
-//! In reading order: `options`, `systems`, `cases` (the workloads); `run` (their order), `warm_up`, `turn` (one
-//! measurement), `load` (the load generator), `clients`; `clusters`, `processes`, `usage`; `limits`, `floor`; `results`, `bars`,
-//! `report`.
+//! In reading order: `options`, `conditions`, `systems`, `cases` (the workloads), `selection`; `run` (their order),
+//! `warm_up`, `turn` (one measurement), `trials` (those made once), `load` (the load generator), `values`, `clients`;
+//! `clusters`, `delays`, `certificates`, `processes`, `usage`; `limits`, `floor`; `results`, `bars`, `report`.
 
 mod bars;
 mod cases;
+mod certificates;
 mod clients;
 mod clock;
 mod clusters;
+mod conditions;
+mod delays;
 mod floor;
 mod limits;
 mod load;
@@ -19,9 +22,12 @@ mod processes;
 mod report;
 mod results;
 mod run;
+mod selection;
 mod systems;
+mod trials;
 mod turn;
 mod usage;
+mod values;
 mod warm_up;
 
 use clap::Parser as _;

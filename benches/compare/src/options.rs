@@ -1,6 +1,7 @@
 //! The command-line options and their defaults.
 
 use crate::cases::Scenario;
+use crate::conditions::{ConditionOptions, Conditions};
 use crate::load::Timing;
 use crate::systems::System;
 use clap::{Parser, ValueEnum, value_parser};
@@ -14,7 +15,7 @@ pub struct Options {
     /// Systems to measure, separated by commas [default: all].
     #[arg(long, value_enum, value_delimiter = ',')]
     systems: Vec<System>,
-    /// Scenarios to run, separated by commas [default: all].
+    /// Scenarios to run, separated by commas [default: all except soak].
     #[arg(long, value_enum, value_delimiter = ',')]
     scenarios: Vec<Scenario>,
     /// Numbers of active partitions to compare with 16, such as 1024,10000.
@@ -39,6 +40,22 @@ pub struct Options {
     )]
     #[arg(value_parser = value_parser!(u32).range(1..))]
     pub rates: Vec<u32>,
+    /// Number of partitions in the scenario `idle` [default: 10000].
+    #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..=100_000))]
+    idle_partitions: Option<u32>,
+    /// Time for which `idle` leaves the brokers alone; it then measures for half as long [default: 120].
+    #[arg(long, value_name = "SECONDS", value_parser = value_parser!(u64).range(1..=3600))]
+    idle_settle_seconds: Option<u64>,
+    /// Number of connections in the scenario `connections` [default: 10000].
+    #[arg(long, value_name = "N", value_parser = value_parser!(u16).range(1..=25_000))]
+    connections: Option<u16>,
+    /// Length of the scenario `soak`.
+    #[arg(long, value_name = "SECONDS", default_value = "1800")]
+    #[arg(value_parser = value_parser!(u64).range(30..))]
+    soak_seconds: u64,
+    /// Skip the floor, the machine's limits and librdkafka's own maximum.
+    #[arg(long)]
+    no_limits: bool,
     /// Run one turn of 5 s per case without warm-up, as a smoke test; the figures are not meaningful.
     #[arg(long)]
     pub small: bool,
@@ -82,6 +99,8 @@ pub struct Options {
     /// Version of the NATS Go module, 2.11 or later.
     #[arg(long, value_name = "VERSION", default_value = "2.15.3")]
     pub nats_version: String,
+    #[command(flatten)]
+    conditions: ConditionOptions,
 }
 
 impl Options {
@@ -94,7 +113,56 @@ impl Options {
     }
 
     pub fn scenarios(&self) -> Vec<Scenario> {
-        chosen(&self.scenarios)
+        let mut scenarios = chosen(&self.scenarios);
+        if self.scenarios.is_empty() {
+            scenarios.retain(|scenario| *scenario != Scenario::Soak);
+        }
+        scenarios
+    }
+
+    /// Returns true if the command line lists the systems.
+    pub fn names_systems(&self) -> bool {
+        !self.systems.is_empty()
+    }
+
+    /// Returns true if the command line lists the scenarios.
+    pub fn names_scenarios(&self) -> bool {
+        !self.scenarios.is_empty()
+    }
+
+    pub fn conditions(&self) -> Conditions {
+        self.conditions.conditions()
+    }
+
+    /// Returns true if the floor, the machine's limits and the client's maximum are measured. They know no conditions,
+    /// so they say nothing about a run that has some.
+    pub fn measures_limits(&self) -> bool {
+        !self.no_limits && self.conditions() == Conditions::default()
+    }
+
+    pub fn idle_partitions(&self) -> u32 {
+        self.idle_partitions
+            .unwrap_or(if self.small { 200 } else { 10_000 })
+    }
+
+    pub fn idle_timing(&self) -> Timing {
+        let seconds = self
+            .idle_settle_seconds
+            .unwrap_or(if self.small { 2 } else { 120 });
+        Timing {
+            lead_in: Duration::from_secs(seconds),
+            measured: Duration::from_secs(seconds) / 2,
+        }
+    }
+
+    pub fn connections(&self) -> usize {
+        self.connections
+            .unwrap_or(if self.small { 200 } else { 10_000 })
+            .into()
+    }
+
+    pub fn soak_length(&self) -> Duration {
+        Duration::from_secs(self.soak_seconds)
     }
 
     pub fn turns(&self) -> u32 {

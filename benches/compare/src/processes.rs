@@ -10,12 +10,14 @@ use std::net::{Ipv4Addr, TcpListener, TcpStream, UdpSocket};
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::time::Instant;
 use tokio::runtime::Runtime;
 use tokio::signal::unix::{SignalKind, signal};
 
 /// A child process. Dropping this value kills the child's whole process group.
 pub struct Process {
     pub id: u32,
+    command: Command,
     log: PathBuf,
 }
 
@@ -41,14 +43,32 @@ impl Process {
 
     /// Spawns `command`. Call it only from the main thread, since the kernel kills the child when the spawning thread
     /// ends.
-    pub fn start(command: &mut Command, log: PathBuf) -> anyhow::Result<Self> {
+    pub fn start(mut command: Command, log: PathBuf) -> anyhow::Result<Self> {
         let file = File::create(&log).with_context(|| format!("cannot write {}", log.display()))?;
-        let mut children = CHILDREN.lock();
-        let child = command.stdout(file.try_clone()?).stderr(file).spawn();
-        let child = child.with_context(|| format!("cannot start {command:?}"))?;
-        let id = child.id();
-        children.push(child);
-        Ok(Self { id, log })
+        command.stdout(file.try_clone()?).stderr(file);
+
+        let id = spawn(&mut command)?;
+        Ok(Self { id, command, log })
+    }
+
+    /// Kills all `processes` at once with SIGKILL, and starts them again. Returns the time at which the first one was
+    /// started. Call it only from the main thread.
+    pub fn restart_all(processes: &mut [Self]) -> anyhow::Result<Instant> {
+        let is_restarted =
+            |child: &mut Child| processes.iter().any(|process| process.id == child.id());
+        let mut children: Vec<Child> = CHILDREN.lock().extract_if(.., is_restarted).collect();
+        for child in &mut children {
+            send_kill(child);
+        }
+        for child in &mut children {
+            child.wait()?;
+        }
+
+        let start = clock::now();
+        for process in processes {
+            process.id = spawn(&mut process.command)?;
+        }
+        Ok(start)
     }
 
     /// Returns an error if the process has exited. The error quotes the end of the process's log.
@@ -97,12 +117,27 @@ impl Drop for Process {
     }
 }
 
+fn spawn(command: &mut Command) -> anyhow::Result<u32> {
+    let mut children = CHILDREN.lock();
+    let child = command
+        .spawn()
+        .with_context(|| format!("cannot start {command:?}"))?;
+
+    let id = child.id();
+    children.push(child);
+    Ok(id)
+}
+
 fn kill(mut child: Child) {
+    send_kill(&mut child);
+    let _ = child.wait();
+}
+
+fn send_kill(child: &mut Child) {
     // The id of a reaped child may already belong to another process.
     if matches!(child.try_wait(), Ok(None)) {
-        let _ = kill_process_group(Pid::from_child(&child), Signal::KILL);
+        let _ = kill_process_group(Pid::from_child(child), Signal::KILL);
     }
-    let _ = child.wait();
 }
 
 /// Installs handlers for Ctrl-C, SIGTERM and SIGHUP that kill all brokers, remove `data` and exit.

@@ -5,6 +5,7 @@ mod charts;
 mod latency_chart;
 mod render;
 mod tables;
+mod trials;
 
 use crate::bars::{Bar, bars};
 use crate::results::Results;
@@ -70,7 +71,7 @@ fn blocks(results: &Results, bars: &[Bar]) -> Vec<Block> {
             results.versions.join("; ")
         )),
         Block::Text(format!(
-            "Three brokers and three replicas; records of 1 KiB of random bytes. Each turn has {lead_in_seconds} s \
+            "Three brokers and three replicas; records of 1 KiB. Each turn has {lead_in_seconds} s \
              of lead-in and {turn_seconds} s that are measured. Figures are medians of the turns, but Kafka's are \
              those of its best turn. At a set rate, latency \
              counts from when a record was due. All systems keep running; \
@@ -79,6 +80,12 @@ fn blocks(results: &Results, bars: &[Bar]) -> Vec<Block> {
         )),
     ];
 
+    let mut conditions = results.conditions.describe();
+    if let Some(ms) = results.measured_round_trip_ms {
+        conditions += &format!(" A round trip through the relay took {} ms.", number(ms));
+    }
+    blocks.push(Block::Text(conditions));
+
     blocks.extend(
         results
             .failures
@@ -86,7 +93,9 @@ fn blocks(results: &Results, bars: &[Bar]) -> Vec<Block> {
             .map(|failure| Block::Text(format!("FAILED: {failure}"))),
     );
     blocks.extend(results.notes.iter().cloned().map(Block::Text));
-    blocks.extend([Block::Heading("Bars".into()), tables::bars(bars)]);
+    if !bars.is_empty() {
+        blocks.extend([Block::Heading("Bars".into()), tables::bars(bars)]);
+    }
 
     for comparison in &results.cases {
         blocks.push(Block::Heading(comparison.case.title()));
@@ -98,10 +107,18 @@ fn blocks(results: &Results, bars: &[Bar]) -> Vec<Block> {
         );
     }
 
-    blocks.extend([
-        Block::Heading("Limits of the machine".into()),
-        tables::limits(results),
-    ]);
+    blocks.extend(trials::blocks(&results.trials));
+
+    if !results.limits.is_empty() {
+        blocks.extend([
+            Block::Heading("Limits of the machine".into()),
+            tables::limits(results),
+        ]);
+    }
+    if results.warm_ups.is_empty() {
+        return blocks;
+    }
+
     blocks.extend([
         Block::Heading("Warm-up".into()),
         Block::Text(warm_up::RULE.into()),

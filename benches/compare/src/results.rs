@@ -1,9 +1,11 @@
 //! The data that a benchmark run collects. report.json contains this data and the verdicts on the performance targets.
 
 use crate::cases::{Case, Work};
+use crate::conditions::Conditions;
 use crate::limits::Limits;
 use crate::load::RECORD_BYTES;
 use crate::systems::{ClusterKind, System};
+use crate::trials::TrialResults;
 use crate::warm_up::WarmUp;
 use hdrhistogram::Histogram;
 use serde::Serialize;
@@ -14,6 +16,9 @@ pub struct Results {
     pub command: String,
     pub machine: String,
     pub versions: Vec<String>,
+    pub conditions: Conditions,
+    /// The median round trip through the relay while the machine was idle.
+    pub measured_round_trip_ms: Option<f64>,
     pub lead_in_seconds: f64,
     pub turn_seconds: f64,
     pub run_seconds: f64,
@@ -21,6 +26,7 @@ pub struct Results {
     /// The machine's raw disk, network and memory performance, which is measured again before each workload.
     pub limits: Vec<Limits>,
     pub cases: Vec<Comparison>,
+    pub trials: TrialResults,
     /// The skipped cases, with the reasons.
     pub notes: Vec<String>,
     pub failures: Vec<String>,
@@ -47,7 +53,7 @@ pub struct Row {
 }
 
 /// The figures from one measurement of one system.
-#[derive(Serialize)]
+#[derive(Default, Serialize)]
 pub struct Turn {
     pub seconds: f64,
     /// The number of records acknowledged or consumed.
@@ -59,9 +65,24 @@ pub struct Turn {
     pub cores: Cores,
     pub latency: Option<Latency>,
     pub consumer_costs: Option<ConsumerCosts>,
+    pub quiet: Option<QuietProducer>,
+    /// The records that the slowest of the conditions' consumers had not received when the producer finished.
+    pub consumer_lag: Option<u64>,
+    /// The number of delayed fsyncs, on all brokers.
+    pub fsyncs: u64,
+    /// The number of delayed bytes between brokers.
+    pub relayed_bytes: u64,
     /// The throughput over time. Each pair holds the seconds since the start, and the records per second since the
     /// previous sample.
     pub rates: Vec<(f64, f64)>,
+}
+
+/// The figures that the scenario `quiet` adds to a turn.
+#[derive(Serialize)]
+pub struct QuietProducer {
+    /// The throughput of the busy producer without the quiet one.
+    pub records_per_second_alone: f64,
+    pub latency: Latency,
 }
 
 /// The brokers' CPU time per produced record, in microseconds, without a consumer and with each kind of consumer.
@@ -73,12 +94,14 @@ pub struct ConsumerCosts {
 }
 
 /// CPU usage, in CPU-seconds per second.
-#[derive(Serialize)]
+#[derive(Default, Serialize)]
 pub struct Cores {
     pub brokers: f64,
     /// The CPU usage of the brokers' JIT compilers, which is included in `brokers`.
     pub compiling: f64,
     pub load: f64,
+    /// The CPU usage of the programs that delay the measured cluster.
+    pub delays: f64,
     /// The CPU usage of the brokers of the systems that were not being measured.
     pub idle_systems: f64,
     /// The CPU usage of kernel threads and other programs, plus steal time.
@@ -105,6 +128,13 @@ impl Results {
             .iter()
             .find(|comparison| comparison.case == case)?;
         comparison.rows.iter().find(|row| row.system == system)
+    }
+
+    /// Returns the row of Raftline with which `system` is compared. If its usual counterpart was not measured, that is
+    /// Raftline through librdkafka.
+    pub fn counterpart_row(&self, case: Case, system: System) -> Option<&Row> {
+        self.row(case, system.counterpart()?)
+            .or_else(|| self.row(case, System::Raftline))
     }
 
     /// Returns the median of this run's measurements of one figure of the machine's raw performance.

@@ -7,10 +7,12 @@ use crate::limits::Limits;
 use crate::load::Timing;
 use crate::options::Options;
 use crate::results::{Comparison, Results, Row, Turn};
+use crate::selection::Selection;
 use crate::systems::{ClusterKind, System};
+use crate::trials::{Setup, Trial};
 use crate::turn::Testbed;
 use crate::warm_up::{WarmUp, warm_java_client};
-use crate::{clock, processes, report, usage};
+use crate::{clock, delays, processes, report, usage};
 use anyhow::{Context as _, ensure};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::collections::BTreeSet;
@@ -22,17 +24,13 @@ use std::time::Duration;
 /// returned after all other measurements have been reported.
 pub fn run(options: &Options) -> anyhow::Result<()> {
     let start = clock::now();
-    let cases = Case::all_of(options);
-    let takes_part = |system: &System| {
-        cases
-            .iter()
-            .any(|case| case.systems(&[*system]).contains(system))
-    };
-    let systems: Vec<System> = options.systems().into_iter().filter(takes_part).collect();
-    ensure!(
-        !systems.is_empty(),
-        "none of these systems takes part in these scenarios: see README.md"
-    );
+    let Selection {
+        systems,
+        cases,
+        trials,
+        notes,
+    } = Selection::of(options)?;
+    raise_descriptor_limit()?;
 
     let home = std::env::current_exe()?
         .parent()
@@ -53,6 +51,14 @@ pub fn run(options: &Options) -> anyhow::Result<()> {
         .build()?;
     processes::clean_up_on_signals(&runtime, &folders.data)?;
 
+    let mut measured_round_trip_ms = None;
+    if options.conditions().round_trip_ms.is_some() {
+        measured_round_trip_ms = Some(delays::measure_round_trip_ms(
+            options.conditions(),
+            &folders,
+        )?);
+    }
+
     let needs_java = systems.iter().any(|system| system.uses_java())
         || cases
             .iter()
@@ -71,7 +77,11 @@ pub fn run(options: &Options) -> anyhow::Result<()> {
         topics_made: 0.into(),
     };
 
-    let mut results = heading(options, &testbed)?;
+    let mut results = Results {
+        measured_round_trip_ms,
+        notes,
+        ..heading(options, &testbed)?
+    };
     warm_up(&testbed, &systems, &cases, options, &mut results);
 
     // The report is saved after every turn, so that an interrupted run leaves its results.
@@ -81,7 +91,7 @@ pub fn run(options: &Options) -> anyhow::Result<()> {
     };
 
     for case in cases {
-        let Some(comparison) = plan(case, &systems, &mut results) else {
+        let Some(comparison) = plan(case, &systems, options, &mut results) else {
             results.notes.push(format!(
                 "{}: left out, for want of its systems.",
                 case.title()
@@ -92,10 +102,34 @@ pub fn run(options: &Options) -> anyhow::Result<()> {
         if case.needs_new_cluster() {
             replace_raftline(&mut testbed, options, &folders)?;
         }
-        results
-            .limits
-            .push(Limits::measure(&folders.data).context("the limits cannot be measured")?);
+        if options.measures_limits() {
+            results
+                .limits
+                .push(Limits::measure(&folders.data).context("the limits cannot be measured")?);
+        }
         compare(&testbed, comparison, options, &mut results, save)?;
+    }
+
+    let kinds: Vec<ClusterKind> = testbed
+        .clusters
+        .iter()
+        .map(|cluster| cluster.kind)
+        .collect();
+    drop(testbed);
+    for kind in kinds {
+        folders.remove_cluster(kind)?;
+    }
+
+    for (trial, system, kind) in trials {
+        let setup = Setup {
+            system,
+            kind,
+            options,
+            folders: &folders,
+            runtime: &runtime,
+        };
+        run_trial(trial, &setup, &mut results)?;
+        save(&mut results)?;
     }
     save(&mut results)?;
 
@@ -113,21 +147,23 @@ pub fn run(options: &Options) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn start_clusters(
-    systems: &[System],
-    options: &Options,
-    folders: &Folders,
-) -> anyhow::Result<Vec<Cluster>> {
-    // Brokers inherit this limit, and some keep files open for each partition.
+/// Raises the soft limit to the hard one. Brokers inherit it, and some keep files open for each partition.
+fn raise_descriptor_limit() -> anyhow::Result<()> {
     let maximum = getrlimit(Resource::Nofile).maximum;
-    setrlimit(
+    Ok(setrlimit(
         Resource::Nofile,
         Rlimit {
             current: maximum,
             maximum,
         },
-    )?;
+    )?)
+}
 
+fn start_clusters(
+    systems: &[System],
+    options: &Options,
+    folders: &Folders,
+) -> anyhow::Result<Vec<Cluster>> {
     let kinds: BTreeSet<ClusterKind> = systems
         .iter()
         .filter_map(|system| system.cluster_kind())
@@ -192,11 +228,19 @@ fn replace_raftline(
 }
 
 /// Creates a comparison without turns. Returns `None` if none of `systems` can run the case.
-fn plan(case: Case, systems: &[System], results: &mut Results) -> Option<Comparison> {
+fn plan(
+    case: Case,
+    systems: &[System],
+    options: &Options,
+    results: &mut Results,
+) -> Option<Comparison> {
     let work = case.work(results)?;
 
     let mut rows = Vec::new();
     for system in case.systems(systems) {
+        if system == System::ClientAlone && !options.measures_limits() {
+            continue;
+        }
         if case.overloads(system, results) {
             results.notes.push(format!(
                 "{}: {} is left out, because its maximum is lower.",
@@ -207,7 +251,9 @@ fn plan(case: Case, systems: &[System], results: &mut Results) -> Option<Compari
         }
 
         let client = match work {
-            Work::Produce(load) | Work::ConsumerCost(load) => clients::settings(system, load),
+            Work::Produce(load) | Work::Quiet(load) | Work::ConsumerCost(load) => {
+                clients::settings(system, load, options.conditions())
+            }
             Work::Fixed { .. } => "no library: one request in flight per leader".into(),
             Work::Consume { .. } if system.uses_librdkafka() => {
                 "librdkafka: check.crcs, 1 MiB a partition".into()
@@ -313,6 +359,16 @@ fn measure<'a>(
     Ok(turn)
 }
 
+fn run_trial(trial: Trial, setup: &Setup, results: &mut Results) -> anyhow::Result<()> {
+    let name = format!("{} of {}", trial.title(), setup.kind.name());
+    eprintln!("{name}");
+
+    if let Err(error) = trial.run(setup, &mut results.trials) {
+        fail(results, format!("{name}: {error:#}"));
+    }
+    setup.folders.remove_cluster(setup.kind)
+}
+
 fn fail(results: &mut Results, failure: String) {
     eprintln!("FAILED {failure}");
     results.failures.push(failure);
@@ -359,6 +415,7 @@ fn heading(options: &Options, testbed: &Testbed) -> anyhow::Result<Results> {
         command: command.join(" "),
         machine,
         versions,
+        conditions: options.conditions(),
         lead_in_seconds: options.timing().lead_in.as_secs_f64(),
         turn_seconds: options.timing().measured.as_secs_f64(),
         ..Results::default()

@@ -68,6 +68,14 @@ impl System {
         )
     }
 
+    /// Returns true if an acknowledgement waits for an fsync.
+    pub fn is_durable(self) -> bool {
+        !matches!(
+            self,
+            Self::Kafka | Self::KafkaJava | Self::Nats | Self::ClientAlone
+        )
+    }
+
     pub fn uses_java(self) -> bool {
         matches!(self, Self::RaftlineJava | Self::KafkaJava)
     }

@@ -2,6 +2,9 @@
 //! idle.
 
 mod consumer_cost;
+mod quiet;
+
+pub use quiet::QUIET_RATE;
 
 use crate::cases::Work;
 use crate::clients::{
@@ -9,12 +12,13 @@ use crate::clients::{
 };
 use crate::clock;
 use crate::clusters::Cluster;
-use crate::load::{Load, Pace, Sender, Tally, Timing, latency_histogram};
+use crate::delays::DelayCounts;
+use crate::load::{Load, Pace, RECORD_BYTES, Sender, Tally, Timing, latency_histogram};
 use crate::results::{Cores, Latency, Turn};
 use crate::systems::{ClusterKind, System};
-use crate::usage;
+use crate::{usage, values};
 use anyhow::{Context as _, anyhow, ensure};
-use std::cell::{Cell, RefCell};
+use std::cell::Cell;
 use std::fs::File;
 use std::sync::Arc;
 use std::thread;
@@ -47,8 +51,23 @@ impl Testbed<'_> {
             return self.measure_client_alone(work, timing);
         }
 
+        if let Work::Quiet(load) = work {
+            return self.measure_quiet(system, load, timing);
+        }
+
+        self.with_topic(system, partitions, |topic| {
+            self.measure_on(topic, work, timing)
+        })
+    }
+
+    fn with_topic(
+        &self,
+        system: System,
+        partitions: u32,
+        measure: impl FnOnce(&Topic) -> anyhow::Result<Turn>,
+    ) -> anyhow::Result<Turn> {
         let topic = self.create_topic(system, partitions)?;
-        let turn = self.measure_on(&topic, work, timing);
+        let turn = measure(&topic);
         self.delete_topic(&topic).and(turn)
     }
 
@@ -57,14 +76,13 @@ impl Testbed<'_> {
         cluster.check_alive()?;
 
         let number = self.topics_made.replace(self.topics_made.get() + 1);
-        let topic = Topic {
+        let topic = Topic::new(
             system,
             cluster,
-            runtime: self.runtime,
-            name: format!("turn{number}"),
+            self.runtime,
+            &format!("turn{number}"),
             partitions,
-            earlier_turns: RefCell::default(),
-        };
+        );
 
         topic.create()?;
         Ok(topic)
@@ -82,6 +100,7 @@ impl Testbed<'_> {
                 self.produce_with_java(topic, load, timing)?
             }
             Work::Produce(load) => self.produce(topic, load, timing)?,
+            Work::Quiet(_) => anyhow::bail!("the scenario `quiet` needs two topics"),
             Work::Consume { batch_records } => self.consume(topic, batch_records, timing)?,
             Work::Fixed { .. } => self.produce_fixed(topic, timing)?,
             Work::ConsumerCost(load) => self.measure_consumer_cost(topic, load, timing)?,
@@ -100,10 +119,10 @@ impl Testbed<'_> {
 
         let sink = Sink::start(load.partitions)?;
         let tally = Arc::new(Tally::new());
-        let config = librdkafka::producer_config(sink.ports(), load);
+        let config = librdkafka::sink_producer_config(sink.ports(), load);
         let mut producer = librdkafka::producer(&config, Sink::TOPIC, &tally)?;
         let window = clients::window(System::ClientAlone, load);
-        let mut sender = Sender::new(&mut *producer, &tally, load, window);
+        let mut sender = Sender::new(&mut *producer, &tally, load, window, values::pool(None));
         sender.fill(load.partitions)?;
 
         let turn = self.observe(
@@ -120,29 +139,60 @@ impl Testbed<'_> {
     }
 
     fn produce(&self, topic: &Topic, load: Load, timing: Timing) -> anyhow::Result<Turn> {
+        self.produce_with(topic, load, timing, |sender| sender.run_for(timing))
+    }
+
+    /// Prepares the clients, and observes `send`, which must run the sender for `timing`.
+    fn produce_with(
+        &self,
+        topic: &Topic,
+        load: Load,
+        timing: Timing,
+        send: impl FnOnce(&mut Sender) -> anyhow::Result<u64> + Send,
+    ) -> anyhow::Result<Turn> {
         let tally = Arc::new(Tally::new());
         let mut producer = topic.producer(load, &tally)?;
         let window = clients::window(topic.system, load);
-        let mut sender = Sender::new(&mut *producer, &tally, load, window);
+        let mut sender = Sender::new(&mut *producer, &tally, load, window, topic.values());
         // Open the connections and write to every partition before the measurement starts.
         sender.fill(load.partitions)?;
 
         let subscriber = load
             .is_end_to_end
-            .then(|| topic.subscriber(&tally))
+            .then(|| {
+                let tally = tally.clone();
+                topic.subscriber(move |value| tally.note_arrival(value))
+            })
             .transpose()?;
         catch_up(subscriber.as_deref(), tally.acknowledged())?;
+
+        let mut consumers = Vec::new();
+        for _ in 0..topic.conditions().consumers {
+            let consumer = topic.subscriber(|_| Ok(()))?;
+            consumer.wait_for(tally.acknowledged())?;
+            consumers.push(consumer);
+        }
 
         let turn = self.observe(
             topic.system,
             timing,
-            || sender.run_for(timing),
+            || send(&mut sender),
             || Ok(tally.acknowledged()),
         )?;
+
+        let mut consumer_lag = None;
+        for consumer in &consumers {
+            let lag = tally.acknowledged().saturating_sub(consumer.received()?);
+            consumer_lag = consumer_lag.max(Some(lag));
+        }
         catch_up(subscriber.as_deref(), tally.acknowledged())?;
 
         let latency = Some(Latency::of(&tally.latencies_us()));
-        Ok(Turn { latency, ..turn })
+        Ok(Turn {
+            latency,
+            consumer_lag,
+            ..turn
+        })
     }
 
     fn produce_with_java(&self, topic: &Topic, load: Load, timing: Timing) -> anyhow::Result<Turn> {
@@ -194,10 +244,11 @@ impl Testbed<'_> {
             anyhow::Ok((samples?, unsent))
         })?;
 
-        Ok(Turn {
-            unsent,
-            ..turn_of(&samples, compiling())?
-        })
+        let turn = turn_of(&samples, compiling())?;
+        if let Some(cluster) = self.cluster(system) {
+            check_delays(system, cluster, &turn)?;
+        }
+        Ok(Turn { unsent, ..turn })
     }
 
     /// Measures the fixed load. Samples are taken while no request is in flight, so that they count whole batches.
@@ -237,20 +288,15 @@ impl Testbed<'_> {
 
     /// Measures consumption. The topic is always read to its end, so that no fetched record goes uncounted.
     fn consume(&self, topic: &Topic, batch_records: u32, timing: Timing) -> anyhow::Result<Turn> {
-        let load = Load {
-            partitions: topic.partitions,
-            is_keyed: false,
-            is_end_to_end: false,
-            pace: Pace::FlatOut,
-            linger_ms: 1000,
-        };
-        let mut config = librdkafka::producer_config(topic.cluster.ports, load);
+        let load = Load::plain(topic.partitions, Pace::FlatOut, 1000);
+        let mut config = librdkafka::producer_config(topic.cluster, load);
         let tally = Arc::new(Tally::new());
 
         // Each batch is one request, so `acks=all` would take minutes. The first read pass waits for replication
         // instead.
         config
             .set("batch.num.messages", batch_records.to_string())
+            .set("enable.idempotence", "false")
             .set("acks", "1");
 
         let mut producer = librdkafka::producer(&config, &topic.name, &tally)?;
@@ -259,6 +305,7 @@ impl Testbed<'_> {
             &tally,
             load,
             clients::window(topic.system, load),
+            topic.values(),
         )
         .fill(CONSUMED_RECORDS)?;
 
@@ -307,10 +354,12 @@ impl Testbed<'_> {
         let (processors, machine_idle) = usage::processors_and_idle()?;
         let mut brokers = 0.0;
         let mut idle_systems = 0.0;
+        let mut delays = DelayCounts::default();
 
         for cluster in &self.clusters {
             if Some(cluster.kind) == system.cluster_kind() {
                 brokers = cluster.cpu_seconds()?;
+                delays = cluster.environment.delays.counts()?;
             } else {
                 // If another cluster has died, its own turns fail instead of this one.
                 idle_systems += cluster.cpu_seconds().unwrap_or_default();
@@ -323,6 +372,7 @@ impl Testbed<'_> {
             processors,
             brokers,
             load,
+            delays,
             idle_systems,
             machine_idle,
             stolen: usage::stolen()?,
@@ -380,6 +430,7 @@ struct Sample {
     processors: usize,
     brokers: f64,
     load: f64,
+    delays: DelayCounts,
     idle_systems: f64,
     machine_idle: f64,
     stolen: f64,
@@ -388,6 +439,40 @@ struct Sample {
 /// Waits until the consumer, if there is one, has received `records` records.
 fn catch_up(subscriber: Option<&dyn Subscriber>, records: u64) -> anyhow::Result<()> {
     subscriber.map_or(Ok(()), |subscriber| subscriber.wait_for(records))
+}
+
+/// Fails if the records of `turn` were written without passing the delays.
+fn check_delays(system: System, cluster: &Cluster, turn: &Turn) -> anyhow::Result<()> {
+    let conditions = cluster.environment.conditions;
+    if conditions.fsync_ms.is_some() && system.is_durable() {
+        ensure!(
+            turn.fsyncs > 0,
+            "--fsync-ms has no effect: the brokers made no call that it delays"
+        );
+    }
+
+    // NATS opens such files too, but for one small write each, so that delaying the open is equivalent.
+    if cluster.kind.is_raftline() {
+        ensure!(
+            cluster.environment.delays.counts()?.synchronous_opens == 0,
+            "--fsync-ms cannot delay the writes to a file that is opened with O_DSYNC: use RWF_DSYNC"
+        );
+    }
+
+    if conditions.round_trip_ms.is_some() {
+        // Each record goes to two followers. The bound leaves space for one that lags, and for compression.
+        let record_bytes_min = match conditions.compression {
+            Some(_) => RECORD_BYTES / 16,
+            None => RECORD_BYTES,
+        };
+        ensure!(
+            turn.relayed_bytes >= turn.records * record_bytes_min as u64,
+            "--round-trip-ms has no effect: only {} bytes passed the relay for {} records",
+            turn.relayed_bytes,
+            turn.records
+        );
+    }
+    Ok(())
 }
 
 fn turn_of(samples: &[Sample], compiling: f64) -> anyhow::Result<Turn> {
@@ -403,8 +488,9 @@ fn turn_of(samples: &[Sample], compiling: f64) -> anyhow::Result<Turn> {
     let brokers = cores(|sample| sample.brokers);
     let load = cores(|sample| sample.load);
     let idle_systems = cores(|sample| sample.idle_systems);
+    let delays = cores(|sample| sample.delays.cpu_seconds);
     let busy = last.processors as f64 - cores(|sample| sample.machine_idle);
-    let rest = (busy - brokers - load - idle_systems).max(0.0);
+    let rest = (busy - brokers - load - delays - idle_systems).max(0.0);
     let rate = |[before, after]: &[Sample; 2]| {
         let rate =
             (after.records - before.records) as f64 / (after.moment - before.moment).as_secs_f64();
@@ -418,15 +504,15 @@ fn turn_of(samples: &[Sample], compiling: f64) -> anyhow::Result<Turn> {
             brokers,
             compiling,
             load,
+            delays,
             idle_systems,
             rest,
             stolen: cores(|sample| sample.stolen),
         },
         rates: samples.array_windows().map(rate).collect(),
-        latency: None,
-        consumer_costs: None,
-        unsent: 0,
-        records_a_batch: None,
+        fsyncs: last.delays.fsyncs - first.delays.fsyncs,
+        relayed_bytes: last.delays.relayed_bytes - first.delays.relayed_bytes,
+        ..Turn::default()
     })
 }
 

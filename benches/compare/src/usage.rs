@@ -1,4 +1,4 @@
-//! Reads CPU times from Linux. All values are in seconds.
+//! Reads the resource usage of processes from Linux. CPU times are in seconds.
 
 use anyhow::Context as _;
 use rustix::time::{ClockId, clock_gettime};
@@ -61,6 +61,22 @@ pub fn of_compilers(id: u32) -> f64 {
     stats
         .filter_map(compiling)
         .fold(0.0, |sum, seconds| sum + seconds)
+}
+
+/// Returns a memory figure of `/proc/PID/status`, such as `VmRSS`.
+pub fn memory_kib(id: u32, field: &str) -> anyhow::Result<f64> {
+    let status = fs::read_to_string(format!("/proc/{id}/status"))?;
+    let value = status
+        .lines()
+        .find_map(|line| line.strip_prefix(field)?.split_whitespace().nth(1));
+    Ok(value
+        .with_context(|| format!("process {id} has no {field}"))?
+        .parse()?)
+}
+
+/// Returns the number of a process's open descriptors.
+pub fn descriptors(id: u32) -> anyhow::Result<usize> {
+    Ok(fs::read_dir(format!("/proc/{id}/fd"))?.count())
 }
 
 /// Returns the CPU time of this process, which contains the load generator and the client libraries.

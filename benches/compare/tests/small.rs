@@ -55,6 +55,49 @@ fn costs_of_batches_and_consumers() {
 }
 
 #[test]
+fn the_delays_reach_every_system() {
+    let systems = "raftline,kafka-flush,nats-sync";
+    let json = report(systems, "paced", "--production --consumers 1");
+
+    let rows = list(&json["cases"][0]["rows"]);
+    assert_eq!(rows.len(), 3);
+    for turn in rows.iter().map(|row| &row["turns"][0]) {
+        assert!(number(&turn["latency"]["p50"]) >= 3.0, "{turn}");
+        assert!(number(&turn["fsyncs"]) > 0.0, "{turn}");
+        assert!(turn["consumer_lag"].is_number(), "{turn}");
+    }
+}
+
+#[test]
+fn every_raftline_client_compresses_over_tls() {
+    let systems = "raftline,raftline-native,raftline-java";
+    let json = report(systems, "end-to-end", "--tls --compression lz4");
+    assert_eq!(list(&json["cases"][0]["rows"]).len(), 3);
+}
+
+#[test]
+fn single_record_requests_and_a_quiet_producer() {
+    let json = report(
+        "raftline",
+        "requests,quiet",
+        "--round-trip-ms 1 --fsync-ms 10",
+    );
+    let [requests, quiet] = [0, 1].map(|case| &json["cases"][case]["rows"][0]["turns"][0]);
+
+    assert_eq!(requests["records_a_batch"], 1.0);
+    assert!(number(&quiet["quiet"]["latency"]["p50"]) >= 11.0);
+    assert!(number(&quiet["quiet"]["records_per_second_alone"]) > 0.0);
+}
+
+#[test]
+fn idle_partitions_and_connections() {
+    let trials = &report("raftline", "idle,connections", "--production")["trials"];
+
+    assert!(number(&trials["idle"][0][1]["restart_seconds"]) > 0.0);
+    assert_eq!(trials["connections"][0][1]["served"], 200);
+}
+
+#[test]
 fn ctrl_c_leaves_nothing_behind() {
     let _alone = MACHINE.lock();
     let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
@@ -166,6 +209,21 @@ fn check(systems: &str, scenarios: &str, rows: &[usize], bars: usize) {
     );
 }
 
+/// Runs a comparison with the further `options`, and returns its JSON report.
+fn report(systems: &str, scenarios: &str, options: &str) -> Value {
+    let _alone = MACHINE.lock();
+    let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder for the test");
+    let status = small(folder.path(), systems, scenarios)
+        .args(options.split(' '))
+        .status()
+        .expect("the kit starts");
+    assert!(status.success(), "{status}");
+
+    check_nothing_is_left(folder.path());
+    let json = fs::read(folder.path().join("report.json")).expect("the report is written");
+    serde_json::from_slice(&json).expect("it is JSON")
+}
+
 fn small(folder: &Path, systems: &str, scenarios: &str) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_raftline-compare"));
     command.args(["--small", "--systems", systems, "--scenarios", scenarios]);
@@ -206,6 +264,10 @@ fn processes_in(folder: &Path) -> Vec<String> {
     });
 
     told.collect()
+}
+
+fn number(value: &Value) -> f64 {
+    value.as_f64().expect("a number")
 }
 
 fn list(value: &Value) -> &[Value] {

@@ -5,9 +5,11 @@ import java.net.InetAddress;
 import java.net.ServerSocket;
 import java.net.Socket;
 import java.nio.ByteBuffer;
+import java.nio.file.Files;
+import java.nio.file.Path;
 import java.time.Duration;
-import java.util.HashMap;
-import java.util.Map;
+import java.util.Arrays;
+import java.util.Properties;
 import java.util.Random;
 import java.util.StringJoiner;
 import java.util.concurrent.ExecutorService;
@@ -31,11 +33,20 @@ import org.apache.kafka.common.serialization.ByteArraySerializer;
  */
 public final class JavaClient {
     private static final ExecutorService THREADS = Executors.newCachedThreadPool();
+    private static final Properties SETTINGS = new Properties();
+    private static final int RECORD_BYTES = 1024;
 
+    private static byte[] valuePool;
     private static volatile Sender sender;
     private static volatile Subscriber subscriber;
 
+    /** The arguments are the port, a file with settings for all clients, and a file with the records' values. */
     public static void main(String[] args) throws Exception {
+        try (var reader = Files.newBufferedReader(Path.of(args[1]))) {
+            SETTINGS.load(reader);
+        }
+        valuePool = Files.readAllBytes(Path.of(args[2]));
+
         var listener = new ServerSocket(Integer.parseInt(args[0]), 0, InetAddress.getByName("127.0.0.1"));
         while (true) {
             Socket connection = listener.accept();
@@ -77,8 +88,12 @@ public final class JavaClient {
         return result;
     }
 
-    private static Map<String, Object> config(String brokers) {
-        return new HashMap<>(Map.of("bootstrap.servers", brokers, "enable.metrics.push", false));
+    private static Properties config(String brokers) {
+        var config = new Properties();
+        config.putAll(SETTINGS);
+        config.put("bootstrap.servers", brokers);
+        config.put("enable.metrics.push", "false");
+        return config;
     }
 
     /** A producer and its load. Times are readings of System.nanoTime. */
@@ -97,7 +112,7 @@ public final class JavaClient {
         /** Records per second, or 0 to send whenever the window allows. */
         private final double rate;
         private final Semaphore window;
-        private final byte[][] values = new byte[4099][1024];
+        private final byte[][] values = new byte[valuePool.length / RECORD_BYTES][];
         private final Random random = new Random();
 
         private volatile long measuredFrom = Long.MAX_VALUE;
@@ -112,9 +127,7 @@ public final class JavaClient {
             rate = Double.parseDouble(words[6]);
             window = new Semaphore(Integer.parseInt(words[7]));
 
-            for (byte[] value : values) {
-                random.nextBytes(value);
-            }
+            Arrays.setAll(values, index -> Arrays.copyOfRange(valuePool, index * RECORD_BYTES, (index + 1) * RECORD_BYTES));
 
             var config = config(words[1]);
             config.put("acks", "all");

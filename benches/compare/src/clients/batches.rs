@@ -3,12 +3,9 @@
 
 use super::Topic;
 use super::librdkafka::{ASK, admin};
-use super::wire::{
-    put_string, read_frame, record_counts, take, take_count, take_string, write_frame,
-};
+use super::wire::{put_string, record_counts, request_header, take, take_count, take_string};
 use anyhow::{Context as _, ensure};
 use bytes::{Buf as _, BufMut as _};
-use std::net::TcpStream;
 
 /// Returns the mean records per batch, sampled over a few megabytes from the middle of each of the first partitions.
 pub(super) fn records_a_batch(topic: &Topic) -> anyhow::Result<f64> {
@@ -30,18 +27,10 @@ pub(super) fn records_a_batch(topic: &Topic) -> anyhow::Result<f64> {
         let (_, end) = admin
             .inner()
             .fetch_watermarks(&topic.name, partition.id(), ASK)?;
-        let mut stream = TcpStream::connect(format!("{}:{}", leader.host(), leader.port()))?;
 
-        stream.set_read_timeout(Some(ASK))?;
-        write_frame(
-            &mut stream,
-            &fetch_request(&topic.name, partition.id(), end / 2)?,
-        )?;
-
-        counts.extend(record_counts(batches_of(read_frame(
-            &mut stream,
-            &mut Vec::new(),
-        )?)?));
+        let mut connection = topic.cluster.connect(leader.port().try_into()?, ASK)?;
+        let response = connection.ask(&fetch_request(&topic.name, partition.id(), end / 2)?)?;
+        counts.extend(record_counts(batches_of(response)?));
     }
 
     ensure!(
@@ -54,11 +43,7 @@ pub(super) fn records_a_batch(topic: &Topic) -> anyhow::Result<f64> {
 
 /// Encodes a Fetch request in version 4.
 fn fetch_request(topic: &str, partition: i32, offset: i64) -> anyhow::Result<Vec<u8>> {
-    let mut request = Vec::new();
-    request.put_i16(1); // Fetch
-    request.put_i16(4);
-    request.put_i32(0); // correlation id
-    put_string(&mut request, b"compare")?;
+    let mut request = request_header(FETCH, 4)?;
     request.put_i32(-1); // no replica
     request.put_i32(0); // no wait
     request.put_i32(1); // bytes at least
@@ -89,5 +74,6 @@ fn batches_of(mut answer: &[u8]) -> anyhow::Result<&[u8]> {
     take(rest, bytes)
 }
 
+const FETCH: i16 = 1;
 const PARTITIONS_READ: usize = 16;
 const FETCH_BYTES: i32 = 4 << 20;

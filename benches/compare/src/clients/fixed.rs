@@ -1,22 +1,19 @@
 //! The client of the fixed load. Every batch holds one record, however fast the brokers are. A client library would
 //! send larger batches to slower brokers, and so hide the cost of a batch.
 
-use super::Topic;
 use super::librdkafka::{ASK, admin};
-use super::wire::{put_string, read_frame, take, take_count, take_string};
+use super::wire::{put_string, request_header, take, take_count, take_string};
+use super::{Connection, Topic};
 use crate::clock::{self, PATIENCE};
 use crate::load::RECORD_BYTES;
 use anyhow::ensure;
 use bytes::{Buf as _, BufMut as _};
 use rand::RngCore as _;
-use std::io::Write as _;
-use std::net::TcpStream;
 
 /// A connection to each leader, with a Produce request that has one batch for each of the leader's partitions.
 pub struct FixedProducer {
-    leaders: Vec<(TcpStream, Vec<u8>)>,
+    leaders: Vec<(Connection, Vec<u8>)>,
     partitions: usize,
-    buffer: Vec<u8>,
 }
 
 impl FixedProducer {
@@ -38,28 +35,34 @@ impl FixedProducer {
                 continue;
             }
 
-            let stream = TcpStream::connect(format!("{}:{}", broker.host(), broker.port()))?;
-            stream.set_nodelay(true)?;
-            stream.set_read_timeout(Some(PATIENCE))?;
-            leaders.push((stream, produce_frame(&topic.name, &partitions)?));
+            let connection = topic.cluster.connect(broker.port().try_into()?, PATIENCE)?;
+            leaders.push((
+                connection,
+                produce_request(&topic.name, &partitions, RECORD_BYTES)?,
+            ));
         }
 
         Ok(Self {
             leaders,
             partitions: topic.partitions as usize,
-            buffer: Vec::new(),
         })
     }
 
     /// Writes one batch to every partition, and fails unless all are acknowledged.
     pub fn write_to_all(&mut self) -> anyhow::Result<()> {
-        for (stream, frame) in &mut self.leaders {
-            stream.write_all(frame)?;
+        for (connection, request) in &mut self.leaders {
+            connection.send(request)?;
         }
 
         let mut acknowledged = 0;
-        for (stream, _) in &mut self.leaders {
-            acknowledged += acknowledged_batches(read_frame(stream, &mut self.buffer)?)?;
+        for (connection, _) in &mut self.leaders {
+            for (partition, error) in produce_results(connection.receive()?)? {
+                ensure!(
+                    error == 0,
+                    "partition {partition} rejected a batch with Kafka error {error}"
+                );
+                acknowledged += 1;
+            }
         }
 
         ensure!(
@@ -71,13 +74,13 @@ impl FixedProducer {
     }
 }
 
-/// Encodes a Produce request in version 7, with its length prefix.
-fn produce_frame(topic: &str, partitions: &[i32]) -> anyhow::Result<Vec<u8>> {
-    let mut request = Vec::new();
-    request.put_i16(0); // Produce
-    request.put_i16(7);
-    request.put_i32(0); // correlation id
-    put_string(&mut request, b"compare")?;
+/// Encodes a Produce request in version 7, with one record for each partition.
+pub(super) fn produce_request(
+    topic: &str,
+    partitions: &[i32],
+    value_bytes: usize,
+) -> anyhow::Result<Vec<u8>> {
+    let mut request = request_header(PRODUCE, 7)?;
     request.put_i16(-1); // no transactional id
     request.put_i16(-1); // acks=all
     request.put_i32(ASK.as_millis().try_into()?);
@@ -87,15 +90,15 @@ fn produce_frame(topic: &str, partitions: &[i32]) -> anyhow::Result<Vec<u8>> {
 
     for &partition in partitions {
         request.put_i32(partition);
-        request.extend(with_length(&batch()?)?);
+        request.extend(with_length(&batch(value_bytes)?)?);
     }
 
-    with_length(&request)
+    Ok(request)
 }
 
 /// Encodes a batch of one random record.
-fn batch() -> anyhow::Result<Vec<u8>> {
-    let mut value = [0; RECORD_BYTES];
+fn batch(value_bytes: usize) -> anyhow::Result<Vec<u8>> {
+    let mut value = vec![0; value_bytes];
     rand::rng().fill_bytes(&mut value);
 
     let mut record = vec![0, 0, 0, 1]; // attributes, time delta, offset delta, null key
@@ -137,21 +140,19 @@ fn put_varint(bytes: &mut Vec<u8>, length: usize) {
     bytes.push(zigzag.to_le_bytes()[0]);
 }
 
-fn acknowledged_batches(mut response: &[u8]) -> anyhow::Result<usize> {
+/// Returns each partition of a Produce response with its error code.
+pub(super) fn produce_results(mut response: &[u8]) -> anyhow::Result<Vec<(i32, i16)>> {
     let rest = &mut response;
     take(rest, 8)?; // correlation id, topics
     take_string(rest)?;
 
-    let partitions = take_count(rest)?;
-    for _ in 0..partitions {
-        let partition = rest.try_get_i32()?;
-        let error = rest.try_get_i16()?;
-        ensure!(
-            error == 0,
-            "partition {partition} rejected a batch with Kafka error {error}"
-        );
+    let mut results = Vec::new();
+    for _ in 0..take_count(rest)? {
+        results.push((rest.try_get_i32()?, rest.try_get_i16()?));
         take(rest, 24)?; // base offset, append time, log start offset
     }
 
-    Ok(partitions)
+    Ok(results)
 }
+
+const PRODUCE: i16 = 0;

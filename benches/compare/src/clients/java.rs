@@ -7,7 +7,7 @@ use crate::clusters::{Folders, address, kafka};
 use crate::load::{Load, Pace, Timing, latency_histogram};
 use crate::options::Options;
 use crate::processes::{Process, free_ports};
-use crate::usage;
+use crate::{usage, values};
 use anyhow::Context as _;
 use hdrhistogram::Histogram;
 use std::io::{self, Write as _};
@@ -25,14 +25,32 @@ impl JavaClient {
         let source = folders.data.join("JavaClient.java");
         std::fs::write(&source, include_str!("JavaClient.java"))?;
 
+        let conditions = options.conditions();
+        let mut settings = String::new();
+        if let Some(certificates) = folders.certificates(conditions)? {
+            settings += &format!("security.protocol=SSL\n{}", certificates.java_trust_store());
+        }
+        if let Some(codec) = conditions.compression {
+            settings += &format!("compression.type={}\n", codec.name());
+        }
+
+        let settings_file = folders.data.join("java-client.properties");
+        let values_file = folders.data.join("java-client.values");
+        std::fs::write(&settings_file, settings)?;
+        std::fs::write(&values_file, values::pool(conditions.compression))?;
+
         let [port] = free_ports()?;
-        let mut command = kafka::java(&kafka::class_path(options, folders)?);
+        let mut command = kafka::java(
+            Process::command("java"),
+            &kafka::class_path(options, folders)?,
+        );
         command
             .args(["-Xms512M", "-Xmx512M"])
             .arg(source)
-            .arg(port.to_string());
+            .arg(port.to_string())
+            .args([settings_file, values_file]);
 
-        let process = Process::start(&mut command, folders.logs.join("java-client.log"))?;
+        let process = Process::start(command, folders.logs.join("java-client.log"))?;
         process.wait_until_listening(port)?;
         Ok(Self { process, port })
     }

@@ -2,17 +2,21 @@
 
 use super::{Subscriber, Topic, subscriber};
 use crate::clock::{self, PATIENCE, RETRY_AFTER};
-use crate::clusters::{BROKERS, address};
+use crate::clusters::{BROKERS, Cluster, address};
+use crate::conditions::Conditions;
 use crate::load::{Due, Load, Producer, Tally};
-use crate::systems::System;
-use anyhow::{Context as _, anyhow, ensure};
+use anyhow::{Context as _, anyhow, bail, ensure};
 use bytes::Bytes;
 use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, TopicReplication};
 use rdkafka::client::DefaultClientContext;
 use rdkafka::consumer::{BaseConsumer, Consumer as _};
+use rdkafka::error::{KafkaError, RDKafkaErrorCode};
+use rdkafka::message::BorrowedMessage;
 use rdkafka::producer::{BaseProducer, BaseRecord, DeliveryResult, ProducerContext};
 use rdkafka::{ClientConfig, ClientContext, Message as _, Offset, TopicPartitionList};
 use std::fs;
+use std::iter::Cycle;
+use std::ops::Range;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::sync::Arc;
@@ -25,26 +29,54 @@ pub fn version() -> String {
     format!("librdkafka {}", rdkafka::util::get_rdkafka_version().1)
 }
 
-/// Returns librdkafka's producer settings for the workload `load`. All other settings keep their defaults.
-pub fn producer_config(ports: [u16; BROKERS], load: Load) -> ClientConfig {
-    let mut config = config(ports);
+/// Returns librdkafka's producer settings for the workload `load` under the cluster's conditions. All other settings
+/// keep their defaults.
+pub fn producer_config(cluster: &Cluster, load: Load) -> ClientConfig {
+    let conditions = cluster.environment.conditions;
+    let mut config = with_load(config(cluster), load);
+    config.set("enable.idempotence", conditions.is_idempotent.to_string());
+    if let Some(codec) = conditions.compression {
+        config.set("compression.type", codec.name());
+    }
+    config
+}
+
+/// Returns the producer settings for the fake brokers on `ports`, which support no conditions.
+pub fn sink_producer_config(ports: [u16; BROKERS], load: Load) -> ClientConfig {
+    with_load(plaintext_config(ports), load)
+}
+
+fn with_load(mut config: ClientConfig, load: Load) -> ClientConfig {
     config
         .set("acks", "all")
-        .set("enable.idempotence", "false")
-        .set("linger.ms", load.linger_ms.to_string());
-    config
-        .set("max.in.flight", IN_FLIGHT.to_string())
+        .set("linger.ms", load.linger_ms.to_string())
         .set("batch.size", BATCH_BYTES.to_string());
+
+    // librdkafka sends each batch in a request of its own, and by default allows a million in flight.
+    if load.is_unbatched {
+        config.set("batch.num.messages", "1");
+    } else {
+        config.set("max.in.flight", IN_FLIGHT.to_string());
+    }
 
     // The load's window already bounds the queue.
     config.set("queue.buffering.max.messages", "0");
     config
 }
 
-pub(super) fn settings(load: Load) -> String {
-    let linger = load.linger_ms;
+pub(super) fn settings(load: Load, conditions: Conditions) -> String {
+    let requests = match load.is_unbatched {
+        true => "one record a request, no limit on requests in flight".into(),
+        false => format!("batch ≤ {BATCH_BYTES} B, {IN_FLIGHT} requests in flight"),
+    };
+    let idempotence = match conditions.is_idempotent {
+        true => "idempotent",
+        false => "not idempotent",
+    };
+
     format!(
-        "librdkafka: linger {linger} ms, batch ≤ {BATCH_BYTES} B, {IN_FLIGHT} requests in flight, not idempotent"
+        "librdkafka: linger {} ms, {requests}, {idempotence}",
+        load.linger_ms
     )
 }
 
@@ -52,6 +84,16 @@ pub(super) fn settings(load: Load) -> String {
 pub fn producer(
     config: &ClientConfig,
     topic: &str,
+    tally: &Arc<Tally>,
+) -> anyhow::Result<Box<dyn Producer>> {
+    keyed_producer(config, topic, None, tally)
+}
+
+/// Does the same as [`producer`]. If `keys` is given, the records have that many keys in rotation.
+pub fn keyed_producer(
+    config: &ClientConfig,
+    topic: &str,
+    keys: Option<u32>,
     tally: &Arc<Tally>,
 ) -> anyhow::Result<Box<dyn Producer>> {
     let producer: Arc<BaseProducer<_>> =
@@ -70,6 +112,7 @@ pub fn producer(
     Ok(Box::new(KafkaProducer {
         producer,
         topic: topic.into(),
+        keys: keys.map(|keys| (0..keys).cycle()),
         is_closed,
         poller: Some(poller),
     }))
@@ -78,16 +121,25 @@ pub fn producer(
 struct KafkaProducer {
     producer: Arc<BaseProducer<Reports>>,
     topic: String,
+    keys: Option<Cycle<Range<u32>>>,
     is_closed: Arc<AtomicBool>,
     poller: Option<JoinHandle<()>>,
 }
 
 impl Producer for KafkaProducer {
     fn send(&mut self, partition: u32, value: Bytes, due: Due) -> anyhow::Result<()> {
-        let record = BaseRecord::<(), [u8], usize>::with_opaque_to(&self.topic, due.0);
-        let record = record
+        let key = self
+            .keys
+            .as_mut()
+            .and_then(Iterator::next)
+            .map(u32::to_be_bytes);
+        let mut record = BaseRecord::<[u8], [u8], usize>::with_opaque_to(&self.topic, due.0)
             .partition(partition.cast_signed())
             .payload(&value[..]);
+        if let Some(key) = &key {
+            record = record.key(key);
+        }
+
         Ok(self.producer.send(record).map_err(|(error, _)| error)?)
     }
 }
@@ -146,7 +198,7 @@ pub fn subscriber(
     consumer.assign(&beginning(topic)?)?;
 
     subscriber::spawn(move || {
-        let Some(record) = consumer.poll(RETRY_AFTER) else {
+        let Some(record) = poll(&consumer) else {
             return Ok(0);
         };
         on_value(record?.payload().unwrap_or_default())?;
@@ -154,8 +206,50 @@ pub fn subscriber(
     })
 }
 
+/// Reads the first partition from its oldest record to its current end with a new consumer, which then commits its offset.
+/// Returns the number of records. The partition must not be empty.
+pub fn read_first_partition(topic: &Topic) -> anyhow::Result<u64> {
+    let consumer: BaseConsumer = consumer_config(topic)
+        .set("enable.auto.commit", "true")
+        .set("auto.offset.reset", "earliest")
+        .create()?;
+    let end = clock::wait_for("the partition has a leader", || {
+        Ok(consumer.fetch_watermarks(&topic.name, 0, ASK)?.1)
+    })?;
+
+    let mut start = TopicPartitionList::new();
+    start.add_partition_offset(&topic.name, 0, Offset::Beginning)?;
+    consumer.assign(&start)?;
+
+    let deadline = clock::now() + PATIENCE;
+    let mut records = 0;
+    while clock::now() < deadline {
+        if let Some(record) = poll(&consumer) {
+            records += 1;
+            if record?.offset() + 1 >= end {
+                return Ok(records);
+            }
+        }
+    }
+
+    bail!(
+        "topic {} was not read to its end within {PATIENCE:?}",
+        topic.name
+    )
+}
+
+/// Waits briefly for a record. A lost connection is not an error, because librdkafka reconnects.
+fn poll(consumer: &BaseConsumer) -> Option<Result<BorrowedMessage<'_>, KafkaError>> {
+    use RDKafkaErrorCode::{AllBrokersDown, BrokerTransportFailure};
+
+    match consumer.poll(RETRY_AFTER)? {
+        Err(KafkaError::MessageConsumption(BrokerTransportFailure | AllBrokersDown)) => None,
+        result => Some(result),
+    }
+}
+
 fn consumer_config(topic: &Topic) -> ClientConfig {
-    let mut config = config(topic.cluster.ports);
+    let mut config = config(topic.cluster);
     // The consumer joins no group, but librdkafka requires a group id to assign partitions.
     config
         .set("group.id", "compare")
@@ -172,7 +266,8 @@ fn beginning(topic: &Topic) -> anyhow::Result<TopicPartitionList> {
     Ok(offsets)
 }
 
-pub(super) fn create(topic: &Topic) -> anyhow::Result<()> {
+/// Creates the topic with `configs`, and waits until all replicas are in sync.
+pub fn create(topic: &Topic, configs: &[(&str, &str)]) -> anyhow::Result<()> {
     let admin = admin(topic)?;
     clock::wait_for("all brokers are known", || {
         let known = admin.inner().fetch_metadata(None, ASK)?.brokers().len();
@@ -182,8 +277,8 @@ pub(super) fn create(topic: &Topic) -> anyhow::Result<()> {
 
     let replication = TopicReplication::Fixed(BROKERS.try_into()?);
     let mut new = NewTopic::new(&topic.name, topic.partitions.cast_signed(), replication);
-    if topic.system == System::KafkaFlush {
-        new = new.set("flush.messages", "1");
+    for (name, value) in configs {
+        new = new.set(name, value);
     }
 
     for result in topic
@@ -269,7 +364,7 @@ fn count_against(allowed: &mut u64, folder: &Path) -> anyhow::Result<()> {
 }
 
 pub(super) fn admin(topic: &Topic) -> anyhow::Result<AdminClient<DefaultClientContext>> {
-    let mut config = config(topic.cluster.ports);
+    let mut config = config(topic.cluster);
     Ok(config
         .set("socket.timeout.ms", PATIENCE.as_millis().to_string())
         .create()?)
@@ -281,7 +376,17 @@ fn patient() -> AdminOptions {
         .operation_timeout(Some(PATIENCE))
 }
 
-fn config(ports: [u16; BROKERS]) -> ClientConfig {
+fn config(cluster: &Cluster) -> ClientConfig {
+    let mut config = plaintext_config(cluster.ports);
+    if let Some(certificates) = &cluster.environment.certificates {
+        config
+            .set("security.protocol", "ssl")
+            .set("ssl.ca.location", certificates.ca.to_string_lossy());
+    }
+    config
+}
+
+fn plaintext_config(ports: [u16; BROKERS]) -> ClientConfig {
     let mut config = ClientConfig::new();
     config
         .set("bootstrap.servers", ports.map(address).join(","))

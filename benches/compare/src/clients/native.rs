@@ -3,12 +3,14 @@
 use super::{Awaiters, Subscriber, Topic, subscriber};
 use crate::clock::{PATIENCE, RETRY_AFTER};
 use crate::clusters::address;
+use crate::conditions::Codec;
 use crate::load::{Due, Producer, Tally};
 use anyhow::Context as _;
 use bytes::Bytes;
 use raftline_client::PartitionIndex;
 use raftline_client::{
-    Client, ClientConfig, ConsumerConfig, ProducerConfig, Record, StartAt, Ticket,
+    Client, ClientConfig, Compression, ConsumerConfig, ProducerConfig, Record, StartAt, Ticket,
+    TlsConfig,
 };
 use std::sync::Arc;
 use tokio::runtime::Handle;
@@ -31,9 +33,14 @@ pub(super) fn settings() -> String {
 
 pub(super) fn producer(topic: &Topic, tally: &Arc<Tally>) -> anyhow::Result<Box<dyn Producer>> {
     let client = connect(topic)?;
+    let config = match topic.conditions().compression {
+        Some(Codec::Lz4) => ProducerConfig::default().compression(Compression::Lz4),
+        None => ProducerConfig::default(),
+    };
+
     let _context = topic.runtime.enter();
     Ok(Box::new(NativeProducer {
-        producer: client.producer(ProducerConfig::default()),
+        producer: client.producer(config),
         topic: topic.name.as_str().into(),
         awaiters: Awaiters::new(topic, tally),
         runtime: topic.runtime.handle().clone(),
@@ -119,7 +126,13 @@ fn connect(topic: &Topic) -> anyhow::Result<Client> {
         .cluster
         .native_ports
         .context("only Raftline has the native API")?;
+
+    let mut config = ClientConfig::default();
+    if let Some(certificates) = &topic.cluster.environment.certificates {
+        config = config.tls(TlsConfig::from_files(Some(&certificates.ca), None)?);
+    }
+
     Ok(topic
         .runtime
-        .block_on(Client::connect(ports.map(address), ClientConfig::default()))?)
+        .block_on(Client::connect(ports.map(address), config))?)
 }

@@ -1,5 +1,5 @@
-//! The few parts of Kafka's protocol that the modules `batches`, `fixed` and `sink` need. Only protocol versions
-//! without tagged fields are supported.
+//! The few parts of Kafka's protocol that the kit needs without a client library. There are no helpers for tagged
+//! fields.
 
 use anyhow::{Context as _, ensure};
 use bytes::{Buf as _, BufMut as _};
@@ -24,6 +24,16 @@ pub(super) fn read_frame<'a>(
 
 pub(super) fn write_frame(stream: &mut impl Write, body: &[u8]) -> anyhow::Result<()> {
     Ok(stream.write_all(&[&u32::try_from(body.len())?.to_be_bytes(), body].concat())?)
+}
+
+/// Starts a request with its header.
+pub(super) fn request_header(api: i16, version: i16) -> anyhow::Result<Vec<u8>> {
+    let mut request = Vec::new();
+    request.put_i16(api);
+    request.put_i16(version);
+    request.put_i32(0); // correlation id
+    put_string(&mut request, b"compare")?;
+    Ok(request)
 }
 
 pub(super) fn put_string(body: &mut Vec<u8>, string: &[u8]) -> anyhow::Result<()> {

@@ -1,6 +1,7 @@
 //! Starts Apache Kafka in KRaft mode. As in Raftline, each process is both broker and controller.
 
-use super::{BROKERS, Cluster, Folders, address, install};
+use super::{BROKERS, Cluster, Environment, Folders, address, install};
+use crate::certificates::Certificates;
 use crate::options::Options;
 use crate::processes::{Process, free_ports, output_of};
 use crate::systems::ClusterKind;
@@ -12,12 +13,16 @@ pub(super) fn start(
     options: &Options,
     folders: &Folders,
     folder: PathBuf,
+    mut environment: Environment,
 ) -> anyhow::Result<Cluster> {
     let class_path = class_path(options, folders)?;
     let ports = free_ports::<BROKERS>()?;
     let controller_ports = free_ports::<BROKERS>()?;
+    let replication_ports = free_ports::<BROKERS>()?;
+    let routed_controller_ports = environment.delays.route(controller_ports)?;
+    let routed_replication_ports = environment.delays.route(replication_ports)?;
     let voters: Vec<String> = (1..)
-        .zip(controller_ports)
+        .zip(routed_controller_ports)
         .map(|(node, port)| format!("{node}@{}", address(port)))
         .collect();
 
@@ -25,12 +30,20 @@ pub(super) fn start(
     for node in 1..=BROKERS {
         let clients = address(ports[node - 1]);
         let controller = address(controller_ports[node - 1]);
+        let replication = address(replication_ports[node - 1]);
+        let routed_controller = address(routed_controller_ports[node - 1]);
+        let routed_replication = address(routed_replication_ports[node - 1]);
         let own = [
             format!("node.id={node}"),
             format!("log.dirs={}", folder.join(node.to_string()).display()),
-            format!("listeners=PLAINTEXT://{clients},CONTROLLER://{controller}"),
-            format!("advertised.listeners=PLAINTEXT://{clients}"),
+            format!(
+                "listeners=CLIENTS://{clients},REPLICATION://{replication},CONTROLLER://{controller}"
+            ),
+            format!(
+                "advertised.listeners=CLIENTS://{clients},REPLICATION://{routed_replication},CONTROLLER://{routed_controller}"
+            ),
             format!("controller.quorum.voters={}", voters.join(",")),
+            security(environment.certificates.as_ref()),
         ];
         fs::write(config(node), format!("{}\n{SETTINGS}", own.join("\n")))?;
 
@@ -42,18 +55,22 @@ pub(super) fn start(
             CLUSTER_ID,
             "-c",
         ];
-        output_of(java(&class_path).args(format).arg(config(node)))?;
+        output_of(
+            java(Process::command("java"), &class_path)
+                .args(format)
+                .arg(config(node)),
+        )?;
     }
 
     let mut processes = Vec::new();
     for node in 1..=BROKERS {
-        let mut command = java(&class_path);
+        let mut command = java(environment.delays.command("java", node)?, &class_path);
         command
             .args(JVM_FLAGS.split(' '))
             .arg("kafka.Kafka")
             .arg(config(node));
         processes.push(Process::start(
-            &mut command,
+            command,
             folders.log(ClusterKind::Kafka, node),
         )?);
     }
@@ -72,6 +89,7 @@ pub(super) fn start(
         native_ports: None,
         folder,
         processes,
+        environment,
     })
 }
 
@@ -85,13 +103,28 @@ pub fn class_path(options: &Options, folders: &Folders) -> anyhow::Result<String
     Ok(fs::read_to_string(installed.join("class-path"))?)
 }
 
-/// Prepares the command for a JVM that logs only warnings and errors.
-pub fn java(class_path: &str) -> Command {
-    let mut command = Process::command("java");
+/// Extends a command that starts `java`, so that the JVM finds Kafka and logs only warnings and errors.
+pub fn java(mut command: Command, class_path: &str) -> Command {
     command
         .env("CLASSPATH", class_path.trim())
         .arg("-Dorg.slf4j.simpleLogger.defaultLogLevel=warn");
     command
+}
+
+/// Returns the settings that select TLS or plaintext for all listeners.
+fn security(certificates: Option<&Certificates>) -> String {
+    let Some(certificates) = certificates else {
+        return "listener.security.protocol.map=CLIENTS:PLAINTEXT,REPLICATION:PLAINTEXT,CONTROLLER:PLAINTEXT".into();
+    };
+
+    format!(
+        "listener.security.protocol.map=CLIENTS:SSL,REPLICATION:SSL,CONTROLLER:SSL\n\
+         listener.name.replication.ssl.client.auth=required\n\
+         listener.name.controller.ssl.client.auth=required\n\
+         ssl.keystore.type=PEM\nssl.keystore.location={}\n{}",
+        certificates.key_store.display(),
+        certificates.java_trust_store()
+    )
 }
 
 /// Kafka's broker settings. None affects the produce or fetch path. They have three purposes:
@@ -101,6 +134,7 @@ pub fn java(class_path: &str) -> Command {
 const SETTINGS: &str = "\
 process.roles=broker,controller
 controller.listener.names=CONTROLLER
+inter.broker.listener.name=REPLICATION
 auto.create.topics.enable=false
 log.initial.task.delay.ms=1000
 log.segment.delete.delay.ms=1000

@@ -1,6 +1,6 @@
 //! Starts NATS with JetStream. The fsync interval is a server setting, so each interval needs its own cluster.
 
-use super::{BROKERS, Cluster, Folders, address, install};
+use super::{BROKERS, Cluster, Environment, Folders, address, install};
 use crate::options::Options;
 use crate::processes::{Process, free_ports, output_of};
 use crate::systems::ClusterKind;
@@ -13,6 +13,7 @@ pub(super) fn start(
     options: &Options,
     folders: &Folders,
     folder: PathBuf,
+    mut environment: Environment,
 ) -> anyhow::Result<Cluster> {
     let installed = folders
         .home
@@ -23,7 +24,8 @@ pub(super) fn start(
     let version = output_of(Command::new(&binary).arg("--version"))?;
     let ports = free_ports::<BROKERS>()?;
     let route_ports = free_ports::<BROKERS>()?;
-    let routes = route_ports.map(|port| format!("nats://{}", address(port)));
+    let peer_ports = environment.delays.route(route_ports)?;
+    let routes = peer_ports.map(|port| format!("nats://{}", address(port)));
 
     let mut processes = Vec::new();
     for node in 1..=BROKERS {
@@ -33,16 +35,27 @@ pub(super) fn start(
             "jetstream": { "store_dir": folder.join(node.to_string()) },
             "cluster": { "name": "compare", "listen": address(route_ports[node - 1]), "routes": routes },
         });
+        // Servers also connect to the addresses that others announce, which must not bypass the relay.
+        config["cluster"]["advertise"] = address(peer_ports[node - 1]).into();
+
+        if let Some(certificates) = &environment.certificates {
+            config["tls"] = json!({
+                "ca_file": certificates.ca,
+                "cert_file": certificates.certificate,
+                "key_file": certificates.key,
+            });
+            config["cluster"]["tls"] = config["tls"].clone();
+        }
         if kind == ClusterKind::NatsSync {
             config["jetstream"]["sync_interval"] = "always".into();
         }
 
         let file = folder.join(format!("{node}.conf"));
         std::fs::write(&file, serde_json::to_string_pretty(&config)?)?;
-        processes.push(Process::start(
-            Process::command(&binary).arg("-c").arg(file),
-            folders.log(kind, node),
-        )?);
+
+        let mut command = environment.delays.command(&binary, node)?;
+        command.arg("-c").arg(file);
+        processes.push(Process::start(command, folders.log(kind, node))?);
     }
 
     Ok(Cluster {
@@ -52,5 +65,6 @@ pub(super) fn start(
         native_ports: None,
         folder,
         processes,
+        environment,
     })
 }

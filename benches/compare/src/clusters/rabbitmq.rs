@@ -1,14 +1,18 @@
 //! Starts three nodes of Debian's RabbitMQ. They use their own Erlang port mapper (epmd), and ignore the system's
 //! RabbitMQ configuration.
 
-use super::{BROKERS, Cluster, Folders, address, install};
+use super::{BROKERS, Cluster, Environment, Folders, address, install};
 use crate::processes::{Process, free_ports, output_of};
 use crate::systems::ClusterKind;
 use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
 
-pub(super) fn start(folders: &Folders, folder: PathBuf) -> anyhow::Result<Cluster> {
+pub(super) fn start(
+    folders: &Folders,
+    folder: PathBuf,
+    environment: Environment,
+) -> anyhow::Result<Cluster> {
     install(&[&"rabbitmq"])?;
     let version = output_of(Command::new("dpkg-query").args([
         "-Wf",
@@ -25,10 +29,9 @@ pub(super) fn start(folders: &Folders, folder: PathBuf) -> anyhow::Result<Cluste
     ];
 
     let mapper_log = folders.logs.join("rabbitmq-epmd.log");
-    let mapper = Process::start(
-        Process::command("epmd").envs(mapper_environment.clone()),
-        mapper_log,
-    )?;
+    let mut command = Process::command("epmd");
+    command.envs(mapper_environment.clone());
+    let mapper = Process::start(command, mapper_log)?;
     mapper.wait_until_listening(mapper_port)?;
 
     let mut processes = Vec::new();
@@ -58,7 +61,7 @@ pub(super) fn start(folders: &Folders, folder: PathBuf) -> anyhow::Result<Cluste
         command.env("RABBITMQ_NODENAME", format!("node{node}@localhost"));
         command.env("RABBITMQ_DIST_PORT", peer_ports[node - 1].to_string());
 
-        let process = Process::start(&mut command, folders.log(ClusterKind::Rabbitmq, node))?;
+        let process = Process::start(command, folders.log(ClusterKind::Rabbitmq, node))?;
         // Start the nodes in sequence, because a node that finds no peer forms its own cluster.
         process.wait_until_listening(ports[node - 1])?;
         processes.push(process);
@@ -72,6 +75,7 @@ pub(super) fn start(folders: &Folders, folder: PathBuf) -> anyhow::Result<Cluste
         native_ports: None,
         folder,
         processes,
+        environment,
     })
 }
 

@@ -1,6 +1,7 @@
 //! Starts Raftline with its default settings.
 
-use super::{BROKERS, Cluster, Folders, address};
+use super::{BROKERS, Cluster, Environment, Folders, address};
+use crate::certificates::Certificates;
 use crate::options::Options;
 use crate::processes::{Process, free_ports, output_of};
 use crate::systems::ClusterKind;
@@ -13,6 +14,8 @@ pub(super) fn start(
     options: &Options,
     folders: &Folders,
     folder: PathBuf,
+    mut environment: Environment,
+    flags: &[&str],
 ) -> anyhow::Result<Cluster> {
     let (given, subcommand) = match (&options.raftlined, &options.raftline) {
         _ if kind == ClusterKind::Baseline => (
@@ -36,27 +39,45 @@ pub(super) fn start(
     let version = output_of(Command::new(&binary).arg("--version"))?;
     let ports = free_ports::<BROKERS>()?;
     let native_ports = free_ports::<BROKERS>()?;
+    let peer_ports = environment.delays.route(native_ports)?;
     let peers: Vec<String> = (1..)
-        .zip(native_ports)
+        .zip(peer_ports)
         .map(|(node, port)| format!("--peer={node}={}", address(port)))
         .collect();
 
+    let scheme = match environment.certificates {
+        Some(_) => "tls://",
+        None => "",
+    };
+
     let mut processes = Vec::new();
     for node in 1..=BROKERS {
-        let mut command = Process::command(&binary);
+        let mut command = environment.delays.command(&binary, node)?;
         command
             .args(subcommand)
             .args(["--cluster=compare", &format!("--node-id={node}")])
             .args(&peers);
         command.arg("--data-dir").arg(folder.join(node.to_string()));
         command.args([
-            "--grpc",
-            &address(native_ports[node - 1]),
-            "--kafka",
-            &address(ports[node - 1]),
+            format!("--grpc={scheme}{}", address(native_ports[node - 1])),
+            format!("--kafka={scheme}{}", address(ports[node - 1])),
+            // Once the cluster has formed, brokers reach each other at this address, and no longer at that of --peer.
+            format!("--advertise-grpc={}", address(peer_ports[node - 1])),
         ]);
 
-        processes.push(Process::start(&mut command, folders.log(kind, node))?);
+        if let Some(certificates) = &environment.certificates {
+            command.arg("--tls-ca").arg(&certificates.ca);
+            command.arg("--tls-cert").arg(&certificates.certificate);
+            command.arg("--tls-key").arg(&certificates.key);
+            command.args([
+                "--peer-tls=required",
+                "--peer-tls-name",
+                Certificates::BROKER_NAME,
+            ]);
+        }
+
+        command.args(flags);
+        processes.push(Process::start(command, folders.log(kind, node))?);
     }
 
     let native_ports = Some(native_ports);
@@ -67,6 +88,7 @@ pub(super) fn start(
         native_ports,
         folder,
         processes,
+        environment,
     })
 }
 

@@ -34,6 +34,7 @@ pub(super) fn of_comparison(comparison: &Comparison) -> Option<Chart> {
 
     match comparison.case {
         Case::Flat { .. }
+        | Case::Quiet
         | Case::Consume { .. }
         | Case::Fixed { .. }
         | Case::ConsumerCost { .. } => Chart::new(
@@ -43,6 +44,7 @@ pub(super) fn of_comparison(comparison: &Comparison) -> Option<Chart> {
         ),
         Case::Paced { .. }
         | Case::Keyed { .. }
+        | Case::Requests
         | Case::Single
         | Case::Half { .. }
         | Case::Sweep { .. }

@@ -4,6 +4,7 @@ use super::{Block, number};
 use crate::bars::{Bar, Bound, Verdict};
 use crate::cases::{Case, FLAT, KEYED, PACED, PARTITIONS, Work};
 use crate::clusters::BROKERS;
+use crate::conditions::Conditions;
 use crate::limits::Limits;
 use crate::load::{Load, Pace};
 use crate::results::{Comparison, Results, Row, Turn, median, quotient, range};
@@ -65,7 +66,7 @@ pub(super) fn comparison(comparison: &Comparison, results: &Results) -> Vec<Bloc
         }
     }
 
-    let mut figures = figures(comparison.case);
+    let mut figures = figures(comparison.case, results.conditions);
     figures.push((
         "acknowledged means".into(),
         Box::new(|row| row.acknowledgement.into()),
@@ -99,7 +100,7 @@ fn column<'a>(name: &str, of: impl Fn(&Turn) -> Option<f64> + 'a) -> Column<'a> 
     (name.into(), Box::new(move |row| cell(row.figure(&of))))
 }
 
-fn figures<'a>(case: Case) -> Vec<Column<'a>> {
+fn figures<'a>(case: Case, conditions: Conditions) -> Vec<Column<'a>> {
     let own: &[Figure] = match case {
         Case::Fixed { .. } => &[BATCH_COST, P50, P99],
         Case::ConsumerCost { .. } => &[
@@ -112,6 +113,15 @@ fn figures<'a>(case: Case) -> Vec<Column<'a>> {
         Case::Consume { .. } => &[
             ("MB/s", |turn| Some(turn.megabytes_per_second())),
             READ_EFFICIENCY,
+        ],
+        Case::Requests => &[P50, P99, REQUEST_COST],
+        Case::Quiet => &[
+            SHARE_OF_ALONE,
+            ("records/s alone", |turn| {
+                Some(turn.quiet.as_ref()?.records_per_second_alone)
+            }),
+            QUIET_P50,
+            QUIET_P99,
         ],
         Case::Flat { .. } => &[EFFICIENCY, BROKER_EFFICIENCY, P50, P99],
         Case::Paced { .. }
@@ -143,6 +153,8 @@ fn figures<'a>(case: Case) -> Vec<Column<'a>> {
         .map(|(name, of)| column(name, of))
         .collect();
 
+    columns.extend(condition_columns(conditions));
+
     let (name, of) = own[0];
     columns.push((
         format!("{name}, all turns"),
@@ -151,10 +163,36 @@ fn figures<'a>(case: Case) -> Vec<Column<'a>> {
     columns
 }
 
+/// Returns the columns that show the effect and the cost of the conditions.
+fn condition_columns<'a>(conditions: Conditions) -> Vec<Column<'a>> {
+    let mut columns = Vec::new();
+    if conditions.minimum_latency_ms().is_some() {
+        columns.push(column("delays' cores", |turn| Some(turn.cores.delays)));
+    }
+    if conditions.fsync_ms.is_some() {
+        columns.push(column("fsyncs/s", |turn| {
+            quotient(turn.fsyncs as f64, turn.seconds)
+        }));
+    }
+    if conditions.round_trip_ms.is_some() {
+        columns.push(column("relayed B a record", |turn| {
+            quotient(turn.relayed_bytes as f64, turn.records as f64)
+        }));
+    }
+    if conditions.consumers > 0 {
+        columns.push(column("consumer lag", |turn| {
+            Some(turn.consumer_lag? as f64)
+        }));
+    }
+    columns
+}
+
 fn ratios<'a>(case: Case, results: &'a Results) -> Vec<Column<'a>> {
     let (compared, few): (&[Figure], _) = match case {
         Case::Consume { .. } => (&[READ_EFFICIENCY], None),
         Case::Fixed { .. } => (&[BATCH_COST], None),
+        Case::Requests => (&[P50, P99, REQUEST_COST], None),
+        Case::Quiet => (&[RATE, SHARE_OF_ALONE, QUIET_P50, QUIET_P99], None),
         Case::ConsumerCost { .. } => (&[JAVA_COST, LIBRDKAFKA_COST], None),
         Case::Flat { partitions } => (
             &[RATE, EFFICIENCY, BROKER_EFFICIENCY],
@@ -175,7 +213,7 @@ fn ratios<'a>(case: Case, results: &'a Results) -> Vec<Column<'a>> {
 
     let mut columns: Vec<Column> = Vec::new();
     for &(name, of) in compared {
-        let ours = move |row: &Row| ratio(results.row(case, row.system.counterpart()?)?, row, of);
+        let ours = move |row: &Row| ratio(results.counterpart_row(case, row.system)?, row, of);
         columns.push((
             format!("{name}: Raftline ÷ this"),
             Box::new(move |row| cell(ours(row))),
@@ -206,8 +244,32 @@ fn ratios<'a>(case: Case, results: &'a Results) -> Vec<Column<'a>> {
         }
     }
 
-    columns.extend(shares(case, results));
+    columns.extend(against_minimum(case, results.conditions));
+    if !results.limits.is_empty() {
+        columns.extend(shares(case, results));
+    }
     columns
+}
+
+/// Returns the column that divides the case's median latency by the minimum latency, if both mean something.
+fn against_minimum<'a>(case: Case, conditions: Conditions) -> Option<Column<'a>> {
+    let minimum_ms = conditions.minimum_latency_ms()?;
+    let (name, of) = match case {
+        Case::Quiet => ("quiet p50 ÷ minimum", QUIET_P50.1),
+        Case::Paced { .. }
+        | Case::Keyed { .. }
+        | Case::Requests
+        | Case::Single
+        | Case::Half { .. }
+        | Case::Sweep { .. }
+        | Case::EndToEnd => ("p50 ÷ minimum", P50.1),
+        Case::Flat { .. }
+        | Case::Fixed { .. }
+        | Case::ConsumerCost { .. }
+        | Case::Consume { .. } => return None,
+    };
+
+    Some(column(name, move |turn| quotient(of(turn)?, minimum_ms)))
 }
 
 fn shares(case: Case, results: &Results) -> Vec<Column<'_>> {
@@ -221,11 +283,15 @@ fn shares(case: Case, results: &Results) -> Vec<Column<'_>> {
     };
 
     match case {
-        Case::Paced { .. } | Case::Half { .. } | Case::Sweep { .. } | Case::EndToEnd => vec![
+        Case::Paced { .. }
+        | Case::Requests
+        | Case::Half { .. }
+        | Case::Sweep { .. }
+        | Case::EndToEnd => vec![
             share("p50 in syncs", Turn::p50, |limits| limits.sync_ms_p50),
             share("p99 in syncs", Turn::p99, |limits| limits.sync_ms_p50),
         ],
-        Case::Fixed { .. } | Case::ConsumerCost { .. } => Vec::new(),
+        Case::Quiet | Case::Fixed { .. } | Case::ConsumerCost { .. } => Vec::new(),
         Case::Keyed { .. } => vec![share("p50 ÷ floor", Turn::p50, |limits| {
             limits.floor.busy_ms
         })],
@@ -371,7 +437,7 @@ pub(super) fn warm_ups(results: &Results) -> Block {
     table(&head, results.warm_ups.iter().map(line))
 }
 
-fn table(head: &[&str], lines: impl Iterator<Item = Vec<String>>) -> Block {
+pub(super) fn table(head: &[&str], lines: impl Iterator<Item = Vec<String>>) -> Block {
     Block::Table(
         [head.iter().map(|&name| name.into()).collect()]
             .into_iter()
@@ -380,7 +446,7 @@ fn table(head: &[&str], lines: impl Iterator<Item = Vec<String>>) -> Block {
     )
 }
 
-fn cell(value: Option<f64>) -> String {
+pub(super) fn cell(value: Option<f64>) -> String {
     value.map_or(NOTHING.into(), number)
 }
 
@@ -396,6 +462,19 @@ const RATE: Figure = ("records/s", |turn| Some(turn.records_per_second()));
 const EFFICIENCY: Figure = ("records a CPU-s", Turn::records_per_cpu_second);
 const BROKER_EFFICIENCY: Figure = ("a broker CPU-s", Turn::records_per_broker_second);
 const BATCH_COST: Figure = ("broker CPU µs a batch", Turn::broker_us_per_record);
+const REQUEST_COST: Figure = ("broker CPU µs a request", Turn::broker_us_per_record);
+const SHARE_OF_ALONE: Figure = ("records/s ÷ alone", |turn| {
+    quotient(
+        turn.records_per_second(),
+        turn.quiet.as_ref()?.records_per_second_alone,
+    )
+});
+const QUIET_P50: Figure = ("quiet p50 ms", |turn| {
+    Some(turn.quiet.as_ref()?.latency.p50)
+});
+const QUIET_P99: Figure = ("quiet p99 ms", |turn| {
+    Some(turn.quiet.as_ref()?.latency.p99)
+});
 const JAVA_COST: Figure = ("µs added by Java", |turn| {
     turn.consumer_costs
         .map(|costs| costs.java_us - costs.no_consumer_us)

@@ -33,18 +33,12 @@ impl Testbed<'_> {
             &tally,
             load,
             clients::window(topic.system, load),
+            topic.values(),
         );
         sender.fill(load.partitions)?;
 
         let is_done = AtomicBool::new(false);
-        let send = || {
-            let mut start = clock::now();
-            while !is_done.load(Ordering::Relaxed) {
-                sender.run(start, start..start + SEND_SPAN)?;
-                start += SEND_SPAN;
-            }
-            anyhow::Ok(())
-        };
+        let send = || sender.run_until(&is_done, SEND_SPAN);
 
         let turn = thread::scope(|scope| {
             let sending = thread::Builder::new()
