@@ -600,6 +600,9 @@ fn torn_replica_elects_no_leader_until_it_knows_all_log_ends() {
 
     // B does not come back.
     let mut replica = torn();
+    replica.step(Input::PeerDown { node: B });
+    assert!(!ask(&mut replica, A, id(1, 2)), "B may still start");
+
     replica.now = replica.now + TORN_WAIT;
     assert!(ask(&mut replica, A, id(1, 2)));
 
@@ -618,7 +621,6 @@ fn torn_replica_elects_no_leader_until_it_knows_all_log_ends() {
 
     // B is up, but the first campaign is late, as on brokers that queue the elections of many groups.
     let mut replica = torn();
-    replica.step(Input::PeerUp { node: B });
     replica.now = replica.now + TORN_WAIT;
     assert!(
         !ask(&mut replica, A, id(1, 2)),
