@@ -237,8 +237,7 @@ impl Machine for Table {
             now.monotonic,
         ));
         if let Some(mut planner) = self.planner(now, outputs) {
-            planner.prepare();
-            planner.replace_lost_leases();
+            planner.take_over();
         }
     }
 
@@ -332,7 +331,7 @@ impl Machine for Table {
         self.store.roll_back();
         if let Some(leader) = &mut self.leader {
             leader.abort(abort, outputs);
-            leader.retry_sweep(&self.store, now.monotonic);
+            leader.schedule_retries(&self.store, now.monotonic);
         }
         self.account_memory();
     }

@@ -50,6 +50,8 @@ pub(super) struct TableLeader {
     swept_through: i64,
     /// When to plan those tombstones again, after their append has failed.
     sweep_at: Option<Monotonic>,
+    /// When to plan the records of the takeover again, after their append has failed.
+    takeover_at: Option<Monotonic>,
 }
 
 #[derive(Debug)]
@@ -95,6 +97,7 @@ impl TableLeader {
             has_unknown_append: false,
             swept_through: 0,
             sweep_at: None,
+            takeover_at: None,
         }
     }
 
@@ -105,6 +108,7 @@ impl TableLeader {
             .into_iter()
             .chain(self.checkpoint_at)
             .chain(self.sweep_at)
+            .chain(self.takeover_at)
             .min()
     }
 
@@ -152,9 +156,13 @@ impl TableLeader {
         self.swept_through = 0;
     }
 
-    /// Schedules the rest of a sweep that was rolled back, if there is one.
-    pub fn retry_sweep(&mut self, store: &TableStore, now: Monotonic) {
+    /// Schedules the rolled-back records that no client would send again: the rest of a sweep, and those of the takeover.
+    pub fn schedule_retries(&mut self, store: &TableStore, now: Monotonic) {
         self.sweep_at = store.sweeps.last_revision().map(|_| now + SWEEP_RETRY);
+
+        let is_unfinished =
+            store.head.lineage != self.lineage_number || !store.lost_leases().is_empty();
+        self.takeover_at = is_unfinished.then(|| now + SWEEP_RETRY);
     }
 
     fn release(&mut self, outputs: &mut TableOutputs) {
@@ -244,6 +252,13 @@ impl Planner<'_> {
         }
     }
 
+    /// Plans the records with which a new leader starts. After a restore, followers cannot load the table without them.
+    pub fn take_over(&mut self) {
+        self.leader.takeover_at = None;
+        self.prepare();
+        self.replace_lost_leases();
+    }
+
     /// Plans the records that must precede this leader's next change.
     pub fn prepare(&mut self) {
         self.sweep();
@@ -272,7 +287,7 @@ impl Planner<'_> {
     }
 
     /// Grants the leases that keys refer to, but whose records a setback has lost. Those keys would never expire.
-    pub fn replace_lost_leases(&mut self) {
+    fn replace_lost_leases(&mut self) {
         for id in self.store.lost_leases() {
             self.set_terms(
                 id,
@@ -287,9 +302,13 @@ impl Planner<'_> {
         }
     }
 
-    /// Expires leases, resumes a failed sweep, and logs the time that long leases have left.
+    /// Expires leases, resumes a failed sweep or takeover, and logs the time that long leases have left.
     pub fn tick(&mut self) {
         let now = self.now.monotonic;
+        if self.leader.takeover_at.is_some_and(|at| at <= now) {
+            self.take_over();
+        }
+
         for _ in 0..EXPIRIES_AT_ONCE {
             let Some((_, lease)) = self
                 .leader

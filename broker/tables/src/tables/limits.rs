@@ -30,7 +30,7 @@ pub const BULK_DELETION_BYTES: u64 = 8 << 20;
 /// The cost at which a batch of a bulk deletion's tombstones ends.
 pub const SWEEP_BATCH_BYTES: u64 = 2 << 20;
 
-/// The delay before the leader tries again to log those tombstones.
+/// The delay before the leader tries again to log those tombstones, or the records of its takeover.
 pub const SWEEP_RETRY: Duration = Duration::from_millis(500);
 
 /// How long the history may exceed its limit by the size of a bulk deletion, for the watches that are slightly behind.

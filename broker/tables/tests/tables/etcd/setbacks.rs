@@ -8,6 +8,12 @@ use raftline_tables::tables::limits::LOST_LEASE_TTL;
 impl World {
     /// Leads `log` in a new cluster, a millisecond later.
     fn restore(&mut self, log: &[Option<EncodedRecord>]) {
+        self.begin_restore(log);
+        self.commit();
+    }
+
+    /// Like [`World::restore`], but leaves the leader's first records uncommitted.
+    fn begin_restore(&mut self, log: &[Option<EncodedRecord>]) {
         self.now.wall.0 += 1;
         self.log = log.to_vec();
         self.table = empty_table(self.now.wall.0.unsigned_abs().into());
@@ -20,7 +26,6 @@ impl World {
             table.history_changed(now, &recovered_history(None), outputs);
             table.lead(now, Term(1), outputs);
         });
-        self.commit();
     }
 }
 
@@ -78,6 +83,40 @@ fn a_part_of_a_compacted_log_is_served_and_its_locks_still_expire() {
     world.pass(2 * LOST_LEASE_TTL.unsigned_abs());
     world.commit();
     assert_eq!(world.contents(), "kept=2");
+}
+
+#[test]
+fn a_restored_table_repeats_its_first_records_although_no_client_writes() {
+    let mut world = World::new();
+    world.run([
+        Operation::Grant(LeaseGrantRequest { ttl: 5, id: 1 }),
+        Operation::Put(PutRequest {
+            lease: 1,
+            ..put_request("lock", "1")
+        }),
+    ]);
+    let issued = world.revision();
+
+    let mut log = world.log.clone();
+    for record in &mut log {
+        record.take_if(|record| record.key.starts_with(b"__raftline/"));
+    }
+    world.begin_restore(&log);
+    for _ in 0..2 {
+        world.abort(Abort::Rejected);
+        assert!(world.table.next_deadline() < Some(world.now.monotonic + Duration::from_secs(1)));
+        world.pass(1);
+    }
+    world.commit();
+    assert!(world.revision() > issued);
+
+    let mut follower = empty_table(CLUSTER);
+    feed(&mut follower, &world.log).unwrap();
+    assert_eq!(follower.caught_up(), Integrity::Exact);
+
+    world.pass(2 * LOST_LEASE_TTL.unsigned_abs());
+    world.commit();
+    assert_eq!(world.contents(), "");
 }
 
 #[test]
