@@ -567,6 +567,7 @@ impl Raft {
 
         leading.held = last;
         let round = leading.mark_round_sent(now);
+        let first_append = outputs.len();
         for progress in &mut leading.peers {
             let limit =
                 witness_limit.filter(|_| self.log.membership().witnesses.contains(&progress.node));
@@ -601,6 +602,10 @@ impl Raft {
                 round: order.round,
                 urgency: order.urgency,
             });
+        }
+
+        if self.is_thrifty {
+            self.mark_spare_appends(&mut outputs[first_append..]);
         }
     }
 }

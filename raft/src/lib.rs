@@ -36,6 +36,7 @@ mod quorum;
 mod raft;
 mod random;
 mod term_map;
+mod thrift;
 mod torn_tail;
 mod transfer;
 mod views;

@@ -54,6 +54,7 @@ pub struct Raft {
     pub(crate) up: Vec<NodeId>,
     pub(crate) ack_wanted: AckWanted,
     pub(crate) holds_commit_notices: bool,
+    pub(crate) is_thrifty: bool,
     /// Whether startup truncated invalid data at the end of the log. See [`Recovered::torn`].
     pub(crate) torn: bool,
     /// Set if startup truncated an invalid end of the log, which may have held acknowledged entries. It restricts this
@@ -164,6 +165,7 @@ impl Raft {
             up: Vec::new(),
             ack_wanted: AckWanted::Durable,
             holds_commit_notices: false,
+            is_thrifty: false,
             torn,
             torn_wait: torn.then(|| Box::new(TornTailWait::new(now))),
             first_wait: limits::FIRST_WAIT,

@@ -195,8 +195,9 @@ pub enum Output {
 /// Whether a message is latency-sensitive. Safety does not depend on it, because any message may be delayed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Urgency {
-    /// The message only announces or acknowledges a commit index. It may wait to be sent with another message to the
-    /// same node, but for much less than [`crate::Config::resend`].
+    /// The message only announces or acknowledges a commit index, or is a spare append of a
+    /// [thrifty](crate::Raft::set_thrifty) leader. It may wait to be sent with another message to the same node, but for
+    /// much less than [`crate::Config::resend`].
     Unhurried,
     /// A commit, a read or an election may be waiting for the message.
     Now,

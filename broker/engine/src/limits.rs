@@ -52,7 +52,7 @@ pub const INLINE_REPLIES_MAX: usize = 16;
 pub const INLINE_CONNECTIONS_MAX: usize = 2;
 
 /// The longest delay of a non-urgent Raft message, which waits to share a socket write with another message to the same
-/// peer. Announcements of a new commit index and their replies are non-urgent.
+/// peer. Announcements of a new commit index, their replies and spare appends are non-urgent.
 pub const UNHURRIED_WAIT_MAX: Duration = Duration::from_millis(5);
 
 /// The nice value of a shard thread that no longer serves requests. It then gets about a tenth of a contended core.

@@ -101,3 +101,6 @@ pub const SYNC_LOG_INTERVAL_MS: i64 = 60_000;
 
 /// The most batches that a restore writes at once. Each may start a segment, so this bounds a log's open files.
 pub const RESTORE_BUFFERED_BATCHES_MAX: usize = 32;
+
+/// The most entry bytes in a message that may wait for another. A larger one costs about as much alone as in company.
+pub const UNHURRIED_BYTES_MAX: u64 = 8 << 10;

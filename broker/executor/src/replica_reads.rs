@@ -16,6 +16,7 @@ use raftline_storage::{
 
 use super::background_reads::BackgroundRead;
 use super::{Environment, Executor};
+use crate::limits;
 use crate::payload::{OutReply, Payload, PeerBody, PeerMessage, SendOutcome};
 
 /// A request to send log entries to a follower, with the fields of an [`raftline_shard::types::Effect::Replicate`].
@@ -482,7 +483,10 @@ fn send<D: Disk>(
     message: PeerMessage,
 ) -> SendOutcome {
     // Metadata messages are never delayed, because clients wait for all brokers to apply a change.
-    if urgency == Urgency::Unhurried && message.group != GroupId::COORDINATOR {
+    if urgency == Urgency::Unhurried
+        && message.group != GroupId::COORDINATOR
+        && message.entry_bytes() <= limits::UNHURRIED_BYTES_MAX
+    {
         outside.send_unhurried(to, message)
     } else {
         outside.send(to, message)

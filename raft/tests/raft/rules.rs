@@ -10,3 +10,4 @@ mod read_index;
 mod receivers;
 mod rejoin;
 mod roles;
+mod thrift;

@@ -22,7 +22,8 @@ pub(crate) struct CommitNotices {
 }
 
 impl Group {
-    /// Delays announcing commits after a produce, unless a follower has consumers. The shard ends the delay.
+    /// Delays announcing commits after a produce, unless a follower has consumers. The shard ends the delay. Until
+    /// then, replication is thrifty (docs/decisions/0055).
     pub fn hold_commit_notices<P>(&mut self, turn: &Turn<'_, P>) {
         let now = turn.now.monotonic;
         if let Stage::Open(raft) = &mut self.stage
@@ -33,6 +34,7 @@ impl Group {
                 .is_none_or(|at| now >= at + READERS_REMEMBERED)
         {
             raft.hold_commit_notices(true);
+            raft.set_thrifty(true);
             self.commit_notices.held_since = Some(now);
         }
     }
@@ -67,6 +69,7 @@ impl Group {
         self.commit_notices.held_since = None;
         if let Stage::Open(raft) = &mut self.stage {
             raft.hold_commit_notices(false);
+            raft.set_thrifty(false);
         }
     }
 }
