@@ -117,8 +117,8 @@ pub const WINDOW_BYTES_FIRST: u64 = 8 << 20;
 pub const WINDOW_BYTES_MAX: u64 = (PRODUCE_KIBIBYTES_MAX as u64) << 10;
 
 /// The target duration of a batch of fsyncs. If a batch takes longer than this value plus twice the duration of the
-/// fastest batch, the broker lowers its limit on uncommitted produced bytes. The value is far below the 2 s after which
-/// a disk counts as hung.
+/// fastest batch (three times while batches overlap), the broker lowers its limit on uncommitted produced bytes. The
+/// value is far below the 2 s after which a disk counts as hung.
 pub const ROUND_TARGET: Duration = Duration::from_millis(100);
 
 /// The target duration of a batch of fsyncs while any producer connection has only a few bytes in flight. It is shorter

@@ -38,9 +38,17 @@ impl ProduceWindow {
     }
 
     /// Records the end of a batch of fsyncs. Call it once for each [`ProduceWindow::round_begun`], with the same
-    /// `bytes`.
-    pub(crate) fn round_done(&self, now: Monotonic, bytes: u64, took: Duration) {
-        self.control.lock().round_done(now, bytes, took);
+    /// `bytes`. `rounds_overlap` tells whether shards may start a round beside a running one.
+    pub(crate) fn round_done(
+        &self,
+        now: Monotonic,
+        bytes: u64,
+        took: Duration,
+        rounds_overlap: bool,
+    ) {
+        let mut control = self.control.lock();
+        control.rounds_overlap = rounds_overlap;
+        control.round_done(now, bytes, took);
     }
 
     /// Returns the current limit on uncommitted produced bytes, which is at least [`limits::WINDOW_BYTES_MIN`].
@@ -170,6 +178,8 @@ struct WindowControl {
     light_until: Monotonic,
     /// The estimated duration of the smallest possible batch of fsyncs on this disk.
     round_floor: Duration,
+    /// True while shards may start a batch of fsyncs beside a running one.
+    rounds_overlap: bool,
 }
 
 impl Default for WindowControl {
@@ -184,6 +194,7 @@ impl Default for WindowControl {
             large_rounds: 0,
             light_until: Monotonic::ZERO,
             round_floor: limits::ROUND_TARGET,
+            rounds_overlap: false,
         }
     }
 }
@@ -227,7 +238,10 @@ impl WindowControl {
         } else {
             limits::ROUND_TARGET
         };
-        let is_long = took > target + 2 * self.round_floor;
+
+        // A request does not wait for the running round while rounds overlap, so its own round may take longer.
+        let floors = if self.rounds_overlap { 3 } else { 2 };
+        let is_long = took > target + floors * self.round_floor;
 
         if is_long && is_large(bytes) {
             self.resize(self.size - self.size / 4);
@@ -314,11 +328,26 @@ mod tests {
     }
 
     #[test]
+    fn overlapping_rounds_may_take_one_more_fsync_time() {
+        let [serial, overlapping] = [false, true].map(|rounds_overlap| {
+            let control = WindowControl {
+                light_until: NOW + limits::FLOW_MEMORY,
+                rounds_overlap,
+                ..WindowControl::default()
+            };
+            settled(control, 10, 100)
+        });
+
+        assert!(overlapping.0 < Duration::from_millis(40), "{overlapping:?}");
+        assert!(overlapping.1 > serial.1, "{overlapping:?}, {serial:?}");
+    }
+
+    #[test]
     fn slow_small_rounds_and_fast_uncontended_rounds_do_not_resize_the_window() {
         let window = ProduceWindow::default();
         for (bytes, ms) in [(MIB, 1), (1024, 900), (MIB, 1)] {
             window.round_begun(bytes);
-            window.round_done(NOW, bytes, Duration::from_millis(ms));
+            window.round_done(NOW, bytes, Duration::from_millis(ms), false);
             assert_eq!(window.size(), limits::WINDOW_BYTES_FIRST);
         }
     }

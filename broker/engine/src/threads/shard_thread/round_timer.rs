@@ -80,7 +80,6 @@ impl RoundTimer {
 
         let view = &links.view;
         view.counts.syncs.add(took);
-        view.window.round_done(now, timed.bytes, took);
 
         let mut overlap = view.overlap.lock();
         if round.is_one_sync() && timed.bytes < limits::LARGE_ROUND_BYTES {
@@ -88,6 +87,10 @@ impl RoundTimer {
         }
         self.next_overlap = overlap.next_round(now, self.latest_start);
         drop(overlap);
+
+        let rounds_overlap = self.next_overlap.is_some();
+        view.window
+            .round_done(now, timed.bytes, took, rounds_overlap);
 
         if took >= limits::SLOW_SYNC {
             tracing::warn!(
