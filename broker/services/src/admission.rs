@@ -30,6 +30,7 @@ pub use gate::Denied;
 pub use raftline_engine::telemetry::trace;
 
 use super::audit::AuditLog;
+use super::connection_slots::ListenerSlots;
 use super::local_node::LocalNode;
 use super::request::{Arrival, RequestContext};
 use gate::Gate;
@@ -68,6 +69,7 @@ impl Admission {
         node: &LocalNode,
         security: &Arc<Security>,
         audit: &Arc<AuditLog>,
+        slots: &ListenerSlots,
         gate: Option<Arc<dyn Gate>>,
         trace_every: u32,
     ) -> Self {
@@ -83,7 +85,7 @@ impl Admission {
             clients: Arc::default(),
             logins: <_>::default(),
             quotas: <_>::default(),
-            connections: Arc::default(),
+            connections: Arc::new(connections::ConnectionCounts::new(slots.clone())),
             metrics: RequestMetrics::new(trace_every),
         }
     }

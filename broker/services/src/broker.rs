@@ -139,6 +139,7 @@ impl Broker {
             &node,
             &security,
             &audit,
+            &slots,
             options.gate,
             options.trace_every,
         ));

@@ -6,6 +6,7 @@
 
 use crate::limits;
 use crate::limits::{PENDING_AGE_MIN, PENDING_CONNECTIONS};
+use crate::request::{ETCD, GRPC, HTTP};
 use parking_lot::Mutex;
 use raftline_engine::capacity::{CountedDescriptor, SharedDescriptors};
 use raftline_engine::telemetry::counters::Count;
@@ -44,6 +45,15 @@ impl ListenerSlots {
             grpc: counted(ConnectionSlots::new(grpc)),
             kafka: counted(ConnectionSlots::new(kafka)),
             http: counted(ConnectionSlots::with_idle_min(http, limits::HTTP_IDLE_MIN)),
+        }
+    }
+
+    /// Returns the pool that a listener's connections use. etcd shares the pool of gRPC, and Redis that of Kafka.
+    pub(crate) fn of_listener(&self, name: &str) -> &ConnectionSlots {
+        match name {
+            GRPC | ETCD => &self.grpc,
+            HTTP => &self.http,
+            _ => &self.kafka,
         }
     }
 

@@ -3,6 +3,7 @@
 use super::Admission;
 use super::quotas::Allowance;
 use crate::audit::Outcome;
+use crate::connection_slots::ListenerSlots;
 use crate::limits::{CONNECTION_WAIT_MAX, UNPROVEN_CONNECTIONS_MAX, UNPROVEN_CONNECTIONS_MIN};
 use crate::request::RequestContext;
 use parking_lot::Mutex;
@@ -18,11 +19,32 @@ use std::time::Duration;
 /// The key of a counter: the listener, the name of the limit, and the client's address for a per-address limit.
 type CounterKey = (Arc<str>, &'static str, Option<IpAddr>);
 
-#[derive(Default)]
+/// The name of the limit on all connections of a listener.
+const LISTENER_LIMIT: &str = "max-connections";
+
 pub(crate) struct ConnectionCounts {
     /// The number of open connections that count against each limit. A counter that reaches zero is removed.
     open: Mutex<HashMap<CounterKey, u32>>,
     pub(crate) refused: Count,
+    slots: ListenerSlots,
+}
+
+impl ConnectionCounts {
+    pub(super) fn new(slots: ListenerSlots) -> Self {
+        Self {
+            open: Mutex::default(),
+            refused: Count::default(),
+            slots,
+        }
+    }
+
+    /// Counts a connection that exceeded `limit`. A full listener also shows in the broker's health and alerts.
+    fn record_refusal(&self, listener: &str, limit: &str) {
+        self.refused.add(1);
+        if limit == LISTENER_LIMIT {
+            self.slots.of_listener(listener).record_refusal();
+        }
+    }
 }
 
 /// A guard that counts a connection against its limits until it is dropped.
@@ -78,7 +100,7 @@ impl Admission {
     }
 
     fn refuse_connection(&self, client: &RequestContext, limit: &str) -> Option<ConnectionPermit> {
-        self.connections.refused.add(1);
+        self.connections.record_refusal(&client.listener, limit);
         self.audit
             .record_refusal(client, ("connect", ""), Outcome::OverQuota, limit);
         None
@@ -103,7 +125,7 @@ impl Admission {
                 client.ip(),
                 CountFrom::Now,
             ),
-            ("max-connections", &limits.count, None, counting),
+            (LISTENER_LIMIT, &limits.count, None, counting),
         ] {
             let Some(max) = here(max) else { continue };
             let counted = (Arc::clone(&client.listener), name, address);
@@ -187,9 +209,10 @@ impl ConnectionPermit {
     /// Counts a connection that has authenticated. Fails if the listener has reached its limit since the connection was accepted.
     pub fn count_deferred(&mut self) -> io::Result<()> {
         if let Some((counted, max)) = self.deferred.clone()
-            && !self.count(counted, max)
+            && !self.count(counted.clone(), max)
         {
-            self.counts.refused.add(1);
+            let (listener, limit, _) = counted;
+            self.counts.record_refusal(&listener, limit);
             return Err(io::Error::new(
                 io::ErrorKind::QuotaExceeded,
                 "the listener has reached its max-connections limit",

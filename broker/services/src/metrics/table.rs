@@ -322,7 +322,7 @@ pub(crate) const METRICS: [MetricKey; 144] = [
         "raftline_connections_max",
         Gauge,
         &["door"],
-        "Configured limit on open connections, by API.",
+        "Limit on open connections, by API. `--max-connections` can set a lower limit for a listener.",
     ),
     key(
         "raftline_connections_refused",

@@ -12,6 +12,8 @@ use tokio::time::timeout;
 
 const A_WHILE: Duration = Duration::from_millis(200);
 
+const KAFKA_REFUSALS: &str = r#"connections_refused_total{door="kafka"}"#;
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn client_over_a_quota_is_throttled_on_every_connection() {
     let secured = SecuredBroker::start("--acls=off").await;
@@ -128,6 +130,11 @@ async fn connections_are_limited_per_listener_and_address() {
             && served("127.0.0.2", "optional").await.is_some()
     );
     assert_eq!(secured.metric("quota_connections_closed_total").await, 2.0);
+    assert_eq!(
+        secured.metric(KAFKA_REFUSALS).await,
+        1.0,
+        "only the listener's limit raises the alert"
+    );
 
     drop(first);
     let mut silent = Vec::new();
@@ -213,6 +220,7 @@ async fn sockets_that_never_log_in_do_not_use_up_max_connections() {
         !silent[0].is_served().await,
         "the limit applies once a connection has logged in"
     );
+    assert_eq!(secured.metric(KAFKA_REFUSALS).await, 1.0);
 
     secured.stop().await;
 }
