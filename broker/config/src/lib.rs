@@ -505,8 +505,9 @@ impl Reader<'_> {
     }
 
     fn size(&self, key: &'static str, min: u64, max: u64) -> Result<Option<u64>, ConfigError> {
-        let expected =
-            format!("a size from {min} to {max} bytes, such as 65536, 64KiB, 64MiB or 1GiB");
+        let expected = format!(
+            "a size from {min} to {max} bytes, as a whole number with a unit, such as 1536MiB or 2GiB"
+        );
         self.optional(key, &expected, |text| {
             size(text).filter(|bytes| (min..=max).contains(bytes))
         })

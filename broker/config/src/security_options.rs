@@ -324,7 +324,7 @@ impl Reader<'_> {
         };
 
         let expected = "a positive number, or LISTENER=NUMBER where LISTENER is GRPC, HTTP, ETCD-V3, REDIS-RESP or \
-             the name of a --kafka listener";
+             the name of a --kafka listener (PLAINTEXT if it has no name)";
         self.texts(key)
             .map(one)
             .collect::<Option<_>>()

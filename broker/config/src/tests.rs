@@ -556,6 +556,7 @@ fn sizes_have_binary_suffixes() {
         ("4KiB", Some(4096)),
         ("2 GiB", Some(2 << 30)),
         ("1m", Some(1 << 20)),
+        ("2Gi", Some(2 << 30)),
     ];
     for (text, expected) in cases {
         assert_eq!(size(text), expected, "{text}");

@@ -20,15 +20,15 @@ pub fn millis(text: &str) -> Option<u64> {
     total
 }
 
-/// Parses a size in bytes. `KB` to `TB` are powers of 1000. `KiB` to `TiB`, and `K` to `T`, are powers of 1024.
+/// Parses a size in bytes. `KB` to `TB` are powers of 1000. `KiB` to `TiB`, `Ki` to `Ti` and `K` to `T` are powers of 1024.
 pub(crate) fn size(text: &str) -> Option<u64> {
     let digits = text.trim_end_matches(|c: char| !c.is_ascii_digit());
     let unit = match text[digits.len()..].trim().to_ascii_lowercase().as_str() {
         "" | "b" => 1,
-        "kib" | "k" => 1 << 10,
-        "mib" | "m" => 1 << 20,
-        "gib" | "g" => 1 << 30,
-        "tib" | "t" => 1_u64 << 40,
+        "kib" | "ki" | "k" => 1 << 10,
+        "mib" | "mi" | "m" => 1 << 20,
+        "gib" | "gi" | "g" => 1 << 30,
+        "tib" | "ti" | "t" => 1_u64 << 40,
         "kb" => 1_000,
         "mb" => 1_000_000,
         "gb" => 1_000_000_000,

@@ -16,6 +16,7 @@ pub use raftline_services::admission::gate;
 
 use config::{Config, ConfigError, Invocation};
 use raftline_common::build::Build;
+use raftline_services::budget_sizes::{self, BudgetSizes};
 use sd_notify::NotifyState;
 use shutdown::Stop;
 use std::ffi::OsString;
@@ -93,6 +94,19 @@ fn check(config: &Config) -> Result<(), Box<dyn std::error::Error>> {
     server::open_bucket(config)?;
     for warning in security.warnings(clock::Clock::start().now().wall).iter() {
         print_error(warning);
+    }
+    if let Some(warning) = budget_sizes::excess_warning(config) {
+        print_error(&warning);
+    }
+
+    if config.memory_bytes.is_some() {
+        let budgets = BudgetSizes::of(config)?;
+        writeln!(
+            std::io::stdout(),
+            "the memory budgets add up to {} MiB, including {}",
+            budgets.total(config) >> 20,
+            budgets.configured_parts(config)
+        )?;
     }
 
     Ok(writeln!(

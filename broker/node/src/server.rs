@@ -19,7 +19,7 @@ use raftline_proto::ids::{BootId, GroupId, Incarnation};
 use raftline_services::admission::gate::Gate;
 use raftline_services::applications::ApplicationFactories;
 use raftline_services::broker::{Broker, ServiceOptions};
-use raftline_services::budget_sizes::BudgetSizes;
+use raftline_services::budget_sizes::{self, BudgetSizes};
 use raftline_services::cluster::NewTopicDefaults;
 use raftline_services::connection_slots::ListenerSlots;
 use raftline_services::host;
@@ -183,6 +183,9 @@ async fn open_and_run(
         .keep_current(embedding.role)
         .map_err(ServeError::Signals)?;
     for warning in security.warnings(clock.now().wall).iter() {
+        tracing::warn!("{warning}");
+    }
+    if let Some(warning) = budget_sizes::excess_warning(&config) {
         tracing::warn!("{warning}");
     }
 

@@ -38,16 +38,16 @@ pub struct BudgetSizes {
 }
 
 /// The error of a `--memory` that is below the sum of the budgets' floors.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "--memory is too small: it allows {} MiB, but the budgets need {} MiB so that the largest requests still fit. \
-     Raise --memory to that size, or lower --shards, --table-memory or --bucket-memory-bytes",
-    .given_bytes / MIB,
-    .needed_bytes.div_ceil(MIB)
+    "--memory is too small: it allows {given_bytes} bytes, but the budgets need {needed_mib} MiB so that the largest \
+     requests still fit. That includes {parts}. Raise --memory to {needed_mib}MiB or more",
+    needed_mib = .needed_bytes.div_ceil(MIB)
 )]
 pub struct MemoryTooSmall {
     given_bytes: usize,
     needed_bytes: usize,
+    parts: String,
 }
 
 /// A budget's floor and default, in bytes.
@@ -70,12 +70,14 @@ impl BudgetSizes {
         };
 
         let tables = table_bytes.map_or(TABLES, |bytes| (bytes, bytes));
-        let needed_bytes = Self::choose(tables, bucket, |(floor, _)| floor).total(config);
+        let floors = Self::choose(tables, bucket, |(floor, _)| floor);
+        let needed_bytes = floors.total(config);
         let default_bytes = Self::choose(tables, bucket, |(_, default)| default).total(config);
         if given_bytes < needed_bytes {
             return Err(MemoryTooSmall {
                 given_bytes,
                 needed_bytes,
+                parts: floors.configured_parts(config),
             });
         }
 
@@ -89,8 +91,6 @@ impl BudgetSizes {
     /// Returns the sum of the budgets in bytes, with the queues to other brokers, which have a fixed size.
     #[must_use]
     pub fn total(&self, config: &Config) -> usize {
-        let other_brokers = config.peers.len().max(COUNTED_BROKERS_MIN) - 1;
-        let peer_bytes = to_usize(limits::PEER_BULK_BYTES_MAX + limits::PEER_CONTROL_BYTES_MAX);
         let sizes = [
             self.produce,
             self.kafka_frames,
@@ -112,10 +112,22 @@ impl BudgetSizes {
             self.tails,
             self.tables,
             self.bucket,
-            other_brokers * peer_bytes,
+            peer_queue_bytes(config),
         ];
 
         sizes.iter().sum()
+    }
+
+    /// Lists the budgets that depend on other options than `--memory`, for a message.
+    #[must_use]
+    pub fn configured_parts(&self, config: &Config) -> String {
+        format!(
+            "{} MiB for tables, {} MiB for the bucket, {} MiB for the shards and {} MiB for other brokers",
+            self.tables / MIB,
+            self.bucket / MIB,
+            self.inbox * config.shards as usize / MIB,
+            peer_queue_bytes(config) / MIB
+        )
     }
 
     /// Sizes each budget from its bounds.
@@ -167,6 +179,28 @@ impl Default for BudgetSizes {
 /// Returns the memory for tables without `--table-memory` and `--memory`.
 pub(crate) fn default_table_bytes() -> u64 {
     host::usable_memory() / 2
+}
+
+/// Returns a warning if `--memory` exceeds the memory of the machine or of the broker's cgroup.
+#[must_use]
+pub fn excess_warning(config: &Config) -> Option<String> {
+    let given_bytes = config.memory_bytes?;
+    let usable_bytes = host::usable_memory();
+    if given_bytes <= usable_bytes {
+        return None;
+    }
+
+    Some(format!(
+        "--memory allows {} MiB, but this machine or cgroup has only {} MiB, so clients can make the broker run out \
+         of memory. Lower --memory to about half of that",
+        given_bytes >> 20,
+        usable_bytes >> 20
+    ))
+}
+
+fn peer_queue_bytes(config: &Config) -> usize {
+    let other_brokers = config.peers.len().max(COUNTED_BROKERS_MIN) - 1;
+    other_brokers * to_usize(limits::PEER_BULK_BYTES_MAX + limits::PEER_CONTROL_BYTES_MAX)
 }
 
 fn bucket_bounds(config: &Config) -> Bounds {
@@ -273,7 +307,20 @@ mod tests {
             message.contains(&format!("need {} MiB", needed / MIB)),
             "{message}"
         );
+        assert!(message.contains("128 MiB for the bucket"), "{message}");
         assert!(message.contains("Raise --memory"), "{message}");
+    }
+
+    #[test]
+    fn more_memory_than_the_machine_has_gets_a_warning() {
+        let mut config = config(&[]);
+        assert_eq!(excess_warning(&config), None);
+
+        config.memory_bytes = Some(host::usable_memory());
+        assert_eq!(excess_warning(&config), None);
+
+        config.memory_bytes = Some(host::usable_memory() + 1);
+        assert!(excess_warning(&config).is_some());
     }
 
     #[test]

@@ -491,9 +491,10 @@ fn explain(error: &LoadError) -> String {
         LoadError::Inconsistent => "records are missing from its log. Move the leadership to another replica by stopping this \
              broker. If all replicas fail, back up the cluster and run `raftline cluster restore`, which keeps the \
              remaining records".to_owned(),
-LoadError::OutOfMemory { limit_bytes } => format!(
+        LoadError::OutOfMemory { limit_bytes } => format!(
             "the broker's Redis and etcd keys do not fit into their {} MiB of memory. Raise \
-             --table-memory, or move partitions to another broker with `raftline partition move`",
+             --table-memory (and --memory, if it is set), or move partitions to another broker with \
+             `raftline partition move`",
             limit_bytes >> 20
         ),
     }
