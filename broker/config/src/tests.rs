@@ -275,7 +275,10 @@ fn errors_name_key_value_origin_and_expected_values() {
             &["--grpc", "127.0.0.1:9", "--peer", "1=127.0.0.1:8"],
             "127.0.0.1:8, which is this broker's address in --peer",
         ),
-        (&["--disk-reserve", "5 elephants"], "64MiB"),
+        (
+            &["--disk-reserve", "5 elephants"],
+            "whole number with a unit",
+        ),
         (&["--default-segment-bytes", "1"], "from 4096 to"),
         (&["--log-format", "xml"], "text or json"),
         (
