@@ -38,7 +38,7 @@ impl ProduceWindow {
     }
 
     /// Records the end of a batch of fsyncs. Call it once for each [`ProduceWindow::round_begun`], with the same
-    /// `bytes`. `rounds_overlap` tells whether shards may start a round beside a running one.
+    /// `bytes`. `rounds_overlap` is true while a shard may run several batches of fsyncs at once.
     pub(crate) fn round_done(
         &self,
         now: Monotonic,
