@@ -2,6 +2,7 @@
 //! Storage. Requests run on threads of their own, so that TLS and a hanging store never delay a client.
 #![forbid(unsafe_code)]
 
+mod buffer;
 #[cfg(feature = "cloud")]
 mod cloud;
 mod directory;

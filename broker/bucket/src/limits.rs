@@ -22,6 +22,9 @@ pub(crate) fn request_timeout(bytes: u64) -> Duration {
 /// The size from which a transfer waits for its turn.
 pub(crate) const PACED_BYTES_MIN: u64 = 128 << 10;
 
+/// The size from which a download is kept outside the heap. It keeps a cache of 8 GiB below Linux's limit on maps.
+pub(crate) const MAPPED_BYTES_MIN: usize = 256 << 10;
+
 /// The transfers in each direction that run at once, at the start and at most.
 pub(crate) const TRANSFERS_FIRST: usize = 4;
 pub(crate) const TRANSFERS_MAX: usize = 128;

@@ -3,12 +3,14 @@
 
 use super::activity::{Activity, WatchedStream};
 use super::failure::Failure;
+use crate::buffer::DownloadBuffer;
 use crate::limits::{
     BATCH_RESPONSE_BYTES_MAX, CONNECT_TIMEOUT, ERROR_BYTES_MAX, IDLE_CONNECTIONS_MAX, IDLE_TIMEOUT,
     RESPONSE_BYTES_MAX, RETRY_PAUSE, usual_time,
 };
+use bytes::{BufMut, Bytes};
 use http_body_util::BodyExt;
-use hyper::body::{Body, Incoming};
+use hyper::body::Incoming;
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper::header::{CONTENT_RANGE, HOST, HeaderValue, RANGE};
 use hyper::http::response::Parts;
@@ -191,15 +193,14 @@ impl Connection {
                 .unwrap_or_default();
             return Err(Failure::of_response(&server.address, &head, &body));
         }
-        if let Some(range) = &range {
-            check_range(&head, range)?;
-        }
 
-        let expected_bytes = range.map(|range| range.len());
-        let body = read_body(server, body, expected_bytes.unwrap_or(RESPONSE_BYTES_MAX)).await?;
-        if expected_bytes.is_some_and(|bytes| bytes != body.len()) {
-            return Err(server.failure("the download ended early"));
-        }
+        let body = match range {
+            Some(range) => {
+                check_range(&head, &range)?;
+                read_range(server, body, range.len()).await?
+            }
+            None => read_body(server, body, RESPONSE_BYTES_MAX).await?,
+        };
         if is_batch && !is_safe_batch_response(&body) {
             return Err(Failure::Unexpected);
         }
@@ -266,27 +267,37 @@ pub(super) fn is_safe_batch_response(body: &[u8]) -> bool {
             .all(|(name, id)| !name.eq_ignore_ascii_case("content-id") || id.trim() == "0")
 }
 
-async fn read_body(
+async fn read_range(server: &Server, body: Incoming, length: usize) -> Result<Bytes, Failure> {
+    let mut buffer = DownloadBuffer::zeroed(length);
+    let mut unfilled = buffer.as_mut_slice();
+    read_into(server, body, &mut unfilled).await?;
+
+    if !unfilled.is_empty() {
+        return Err(server.failure("the download ended early"));
+    }
+    Ok(buffer.freeze())
+}
+
+async fn read_body(server: &Server, body: Incoming, bytes_max: usize) -> Result<Bytes, Failure> {
+    let mut bytes = Vec::new().limit(bytes_max);
+    read_into(server, body, &mut bytes).await?;
+
+    Ok(bytes.into_inner().into())
+}
+
+async fn read_into(
     server: &Server,
     mut body: Incoming,
-    bytes_max: usize,
-) -> Result<Vec<u8>, Failure> {
-    let announced = body
-        .size_hint()
-        .exact()
-        .and_then(|bytes| usize::try_from(bytes).ok());
-    let mut bytes = Vec::with_capacity(announced.unwrap_or(bytes_max).min(bytes_max));
-
+    buffer: &mut impl BufMut,
+) -> Result<(), Failure> {
     while let Some(frame) = body.frame().await {
-        let data = frame
-            .map_err(|error| server.failure(error))?
-            .into_data()
-            .unwrap_or_default();
-        if bytes.len() + data.len() > bytes_max {
+        let frame = frame.map_err(|error| server.failure(error))?;
+        let data = frame.into_data().unwrap_or_default();
+        if data.len() > buffer.remaining_mut() {
             return Err(Failure::Oversized);
         }
-        bytes.extend_from_slice(&data);
+        buffer.put_slice(&data);
     }
 
-    Ok(bytes)
+    Ok(())
 }

@@ -1,6 +1,7 @@
 //! Stores each object as a file. All calls block.
 
 use crate::MissingRoot;
+use crate::buffer::DownloadBuffer;
 use crate::limits::{LISTING_ENTRIES_MAX, RENAME_ATTEMPTS, TEMPORARY_FILE_AGE};
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -211,10 +212,10 @@ fn read_range(path: &Path, range: Range<u64>) -> io::Result<Bytes> {
 
     let length =
         usize::try_from(range.end.saturating_sub(range.start)).map_err(io::Error::other)?;
-    let mut bytes = vec![0; length];
-    file.read_exact_at(&mut bytes, range.start)?;
+    let mut buffer = DownloadBuffer::zeroed(length);
+    file.read_exact_at(buffer.as_mut_slice(), range.start)?;
 
-    Ok(bytes.into())
+    Ok(buffer.freeze())
 }
 
 fn read_folder(path: &Path) -> io::Result<Listing> {
