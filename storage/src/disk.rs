@@ -149,6 +149,12 @@ pub trait DiskFile: Send + Sync + 'static {
         Ok(self.len()? == 0)
     }
 
+    /// Returns true if the file system knows that the file holds only zeros, because its space was reserved and never
+    /// written. False says nothing about the contents.
+    fn is_unwritten(&self) -> bool {
+        false
+    }
+
     /// Writes all parts contiguously, starting at byte `at`.
     ///
     /// # Errors

@@ -366,6 +366,11 @@ impl DiskFile for RealFile {
             .len())
     }
 
+    fn is_unwritten(&self) -> bool {
+        // Reads and writes name their position, so the seek disturbs none.
+        rustix::fs::seek(&self.file, rustix::fs::SeekFrom::Data(0)) == Err(rustix::io::Errno::NXIO)
+    }
+
     fn modified(&self) -> io::Result<Timestamp> {
         let metadata = self.file.metadata().map_err(|error| self.named(&error))?;
         metadata.modified().map(timestamp_of)
@@ -487,7 +492,9 @@ impl DiskFile for RealFile {
         if from >= up_to {
             return Ok(Bytes::new());
         }
-        if let Some(bytes) = self.mapped(from, up_to)? {
+
+        let is_worth_a_map = up_to - from >= MAPPED_BYTES_MIN || self.map.lock().is_some();
+        if is_worth_a_map && let Some(bytes) = self.mapped(from, up_to)? {
             return Ok(bytes);
         }
 
@@ -543,6 +550,10 @@ enum Reservation {
 /// which the kernel can reclaim. That keeps the process from running out of memory, although touching a reclaimed page
 /// blocks on the disk.
 const COPIED_BYTES_MAX: u64 = 64 << 20;
+
+/// The smallest read for which a file is mapped. Mapping costs several times as much as one small `pread`, and startup
+/// reads each idle log only once.
+const MAPPED_BYTES_MIN: u64 = 16 << 10;
 
 /// Linux takes at most this many parts in one `pwritev`.
 const PARTS_MAX: usize = 1024;
@@ -644,6 +655,21 @@ mod tests {
             assert!(concurrent.unwrap().join().unwrap().is_err());
         });
         assert!(open.sync().is_err());
+    }
+
+    #[test]
+    fn a_file_with_any_written_byte_is_never_reported_as_unwritten() {
+        let directory = tempfile::tempdir().unwrap();
+        let disk = RealDisk::new(directory.path()).unwrap();
+        let file = disk.create(&directory.path().join("blank")).unwrap();
+        file.reserve(0, 1 << 20).unwrap();
+
+        file.write_at(&[IoSlice::new(&[1])], (1 << 20) - 1).unwrap();
+        assert!(!file.is_unwritten(), "the byte is only in the page cache");
+
+        file.sync_data().unwrap();
+        file.evict_from_cache(1 << 20);
+        assert!(!file.is_unwritten(), "the byte is only on the disk");
     }
 
     #[test]

@@ -175,7 +175,7 @@ enum Ended {
 fn check_frames<F: DiskFile>(file: &F, at: u64, bytes_max: u64) -> io::Result<(u64, Ended)> {
     let len = file.len()?;
     let end = len.min(at.saturating_add(bytes_max.max(HEAD_BYTES_MAX)));
-    if at >= end {
+    if at >= end || (at == 0 && file.is_unwritten()) {
         return Ok((0, Ended::At(at)));
     }
 

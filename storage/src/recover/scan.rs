@@ -159,6 +159,18 @@ fn scan_file<D: Disk>(
     };
     let file = disk.open(path).map_err(failed)?;
     let len = file.len().map_err(failed)?;
+    let may_be_blank = (1..=BLANK_BYTES_MAX).contains(&len);
+
+    // Reading reserved space would fill the page cache with zeros, for each of thousands of idle logs.
+    if may_be_blank && file.is_unwritten() {
+        return Ok(Scan {
+            sequence,
+            len,
+            is_blank: true,
+            state: Err(HeaderError::Absent.into()),
+        });
+    }
+
     let mut reader = Reader::new(&*file, len);
     let mut first_bytes = Reader::new(&*file, len.min(HEAD_BYTES_MAX));
     let head = first_bytes
@@ -174,7 +186,7 @@ fn scan_file<D: Disk>(
         }
         Err(error) => {
             let is_blank = error == HeaderError::Absent
-                && (1..=BLANK_BYTES_MAX).contains(&len)
+                && may_be_blank
                 && tail_used(&mut reader, 0).map_err(failed)? == 0;
             return Ok(Scan {
                 sequence,
@@ -310,8 +322,10 @@ fn tail_used<F: DiskFile>(reader: &mut Reader<'_, F>, from: u64) -> io::Result<u
             break;
         };
 
-        // A fold without early exit vectorises, and usually all bytes are zero.
-        let is_used = bytes.iter().fold(0, |all, byte| all | byte) != 0;
+        // Usually all bytes are zero, and comparing slices is much faster than testing each byte.
+        let is_used = bytes
+            .chunks(ZERO_PAGE.len())
+            .any(|chunk| chunk != &ZERO_PAGE[..chunk.len()]);
         if is_used && let Some(last) = bytes.iter().rposition(|byte| *byte != 0) {
             used = at + last as u64 + 1 - from;
         }
@@ -528,6 +542,8 @@ pub(crate) struct Reader<'a, F> {
     buffer: Vec<u8>,
     buffer_at: u64,
 }
+
+static ZERO_PAGE: [u8; 4096] = [0; 4096];
 
 /// The default read size. A larger entry is read whole.
 const READ_BYTES: u64 = 256 << 10;
