@@ -273,30 +273,36 @@ impl NodeView {
     /// Waits briefly until each partition of these topics has had a known leader, or its topic is deleted. If the wait
     /// times out for a partition, later calls skip that partition, because it may stay leaderless for a long time.
     pub async fn first_leaders(&self, topics: &[Arc<TopicImage>]) {
-        let groups = |topic: &TopicImage| -> Vec<GroupId> {
-            topic
-                .partitions
-                .iter()
-                .map(|partition| partition.group)
-                .collect()
-        };
-
         let mut changes = self.changes();
-        let waits = || {
+        let mut awaited = Vec::new();
+        {
+            let leaderships = self.leaderships.read();
+            for topic in topics {
+                for partition in &topic.partitions {
+                    if leaderships.awaits_first_leader(partition.group) {
+                        awaited.push((topic.id, partition.group));
+                    }
+                }
+            }
+        }
+
+        // Thousands of elections cause as many changes, so each partition is checked only until it has had a leader.
+        let mut waits = || {
             let leaderships = self.leaderships.read();
             let image = self.image();
-            let there = topics
-                .iter()
-                .filter(|topic| image.topics.get(topic.id).is_some());
-            there
-                .flat_map(|topic| groups(topic))
-                .any(|group| leaderships.awaits_first_leader(group))
+            while let Some(&(topic, group)) = awaited.last() {
+                if image.topics.get(topic).is_some() && leaderships.awaits_first_leader(group) {
+                    return true;
+                }
+                awaited.pop();
+            }
+            false
         };
         let led = async { while waits() && changes.changed().await.is_ok() {} };
 
         if tokio::time::timeout(FIRST_LEADER_WAIT, led).await.is_err() {
             let mut leaderships = self.leaderships.write();
-            for group in topics.iter().flat_map(|topic| groups(topic)) {
+            for (_, group) in awaited {
                 leaderships.stop_awaiting(group);
             }
         }
