@@ -43,11 +43,11 @@ const LAYERS: [(&str, u8); 41] = [
     ("tests/sim", 9),
     ("broker/services", 9),
     ("broker/links", 10),
-    ("broker/listener", 10),
-    ("broker/api-grpc", 11),
-    ("broker/api-http", 11),
-    ("broker/api-kafka", 11),
-    ("broker/api-redis", 11),
+    ("broker/api/listener", 10),
+    ("broker/api/grpc", 11),
+    ("broker/api/http", 11),
+    ("broker/api/kafka", 11),
+    ("broker/api/redis", 11),
     ("broker/node", 12),
     ("broker/embed", 13),
     ("tests", 13),
@@ -262,7 +262,7 @@ fn crates_depend_only_on_lower_layers() {
                 "{folder} must not depend on {dependency}"
             );
 
-            let is_api = folder.starts_with("broker/api-") || folder == "broker/listener";
+            let is_api = folder.starts_with("broker/api-") || folder == "broker/api/listener";
             let is_engine = ["raftline-engine", "raftline-executor"].contains(&dependency.as_str());
             assert!(
                 !(is_api && is_engine),
@@ -413,7 +413,7 @@ fn services_do_not_use_the_apis_message_types() {
 
 #[test]
 fn kafka_handlers_do_not_use_the_dispatcher_or_the_connection() {
-    let folder = root().join("broker/api-kafka/src");
+    let folder = root().join("broker/api/kafka/src");
     let is_handler = |path: &PathBuf| {
         path.starts_with(&folder) && !path.ends_with("connection.rs") && !path.ends_with("lib.rs")
     };

@@ -29,7 +29,7 @@ for (const { path, text } of [...outputFiles, { path: join(root, "dist/licenses.
   if (!process.argv.includes("--check")) {
     writeFileSync(path, text);
   } else if (readFileSync(path, "utf8") !== text) {
-    console.error(`${path} is outdated. Run \`npm run build\` in broker/api-http/console, and commit the result.`);
+    console.error(`${path} is outdated. Run \`npm run build\` in broker/api/http/console, and commit the result.`);
     process.exitCode = 1;
   }
 }

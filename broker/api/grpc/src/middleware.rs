@@ -584,8 +584,8 @@ mod tests {
     fn method_tables_match_the_proto_files() {
         // These come from gRPC's standard services, not from our `.proto` files.
         let standard = ["Check", "Watch", "ServerReflectionInfo"];
-        let api = include_str!("../../../proto/proto/api.proto");
-        let peer = include_str!("../../../proto/proto/peer.proto");
+        let api = include_str!("../../../../proto/proto/api.proto");
+        let peer = include_str!("../../../../proto/proto/peer.proto");
 
         for (text, methods) in [(api, METHODS.as_slice()), (peer, PEER_METHODS.as_slice())] {
             let described = text
@@ -601,7 +601,7 @@ mod tests {
 
     #[test]
     fn every_request_stream_is_known_to_the_memory_budget() {
-        let api = include_str!("../../../proto/proto/api.proto");
+        let api = include_str!("../../../../proto/proto/api.proto");
         let streams = api
             .lines()
             .filter_map(|line| line.trim().strip_prefix("rpc ")?.split_once('('));

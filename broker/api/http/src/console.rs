@@ -1,5 +1,5 @@
 //! The web console at `/console`, and the JSON API behind it (docs/console.md). Its static files are in
-//! `broker/api-http/console`.
+//! `broker/api/http/console`.
 //!
 //! In reading order: this file (routes, and the viewer's identity), `sessions` (cookies), `event_stream` (views as event
 //! streams), then one module for each subject.

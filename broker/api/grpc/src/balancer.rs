@@ -91,7 +91,7 @@ mod tests {
 
     #[test]
     fn method_table_matches_the_proto_file() {
-        let lines = include_str!("../../../proto/proto/balancer.proto").lines();
+        let lines = include_str!("../../../../proto/proto/balancer.proto").lines();
         let described =
             lines.filter_map(|line| line.trim().strip_prefix("rpc ")?.split('(').next());
 

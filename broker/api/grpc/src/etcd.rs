@@ -138,9 +138,9 @@ mod tests {
     #[test]
     fn the_method_table_matches_the_proto_files() {
         let files = [
-            include_str!("../../../proto/proto/etcdserverpb.proto"),
-            include_str!("../../../proto/proto/v3lockpb.proto"),
-            include_str!("../../../proto/proto/v3electionpb.proto"),
+            include_str!("../../../../proto/proto/etcdserverpb.proto"),
+            include_str!("../../../../proto/proto/v3lockpb.proto"),
+            include_str!("../../../../proto/proto/v3electionpb.proto"),
         ];
         let lines = files.iter().flat_map(|file| file.lines());
         let described =

@@ -159,7 +159,7 @@ mod tests {
 
     #[test]
     fn method_table_matches_the_proto_file() {
-        let lines = include_str!("../../../proto/proto/backups.proto").lines();
+        let lines = include_str!("../../../../proto/proto/backups.proto").lines();
         let described =
             lines.filter_map(|line| line.trim().strip_prefix("rpc ")?.split('(').next());
 
