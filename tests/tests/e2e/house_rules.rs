@@ -22,21 +22,21 @@ const LAYERS: [(&str, u8); 41] = [
     ("storage", 2),
     ("broker/kafka", 2),
     ("broker/lua", 2),
-    ("broker/common", 2),
-    ("broker/shard", 3),
+    ("broker/core/common", 2),
+    ("broker/core/shard", 3),
     ("broker/kafka-client", 3),
     ("client", 3),
     ("broker/balancer", 4),
     ("broker/redrive", 4),
     ("broker/machines", 4),
-    ("broker/identity", 4),
+    ("broker/core/identity", 4),
     ("broker/coordinators", 5),
-    ("broker/config", 6),
-    ("broker/executor", 6),
-    ("broker/engine", 7),
+    ("broker/core/config", 6),
+    ("broker/core/executor", 6),
+    ("broker/core/engine", 7),
     ("broker/tiering", 7),
     ("broker/bucket", 8),
-    ("broker/peer", 8),
+    ("broker/core/peer", 8),
     // Above the engine, so that a change to a table does not rebuild the engine.
     ("broker/tables", 8),
     ("broker/applications", 8),
@@ -63,7 +63,7 @@ const RESTRICTED: [(&str, &[&str]); 8] = [
         "client",
         &["raftline-proto", "raftline-security", "raftline-wait"],
     ),
-    ("broker/shard", &["raftline-proto", "raftline-raft"]),
+    ("broker/core/shard", &["raftline-proto", "raftline-raft"]),
     ("broker/balancer", &["raftline-proto", "raftline-shard"]),
     ("broker/machines", &["raftline-proto", "raftline-shard"]),
     (
@@ -87,7 +87,7 @@ struct ModuleLayers {
 
 const MODULE_LAYERS: [ModuleLayers; 4] = [
     ModuleLayers {
-        sources: "broker/shard/src",
+        sources: "broker/core/shard/src",
         layers: &[
             ("group", &[]),
             ("controller", &["group"]),
@@ -138,7 +138,7 @@ const MODULE_LAYERS: [ModuleLayers; 4] = [
 /// Pure crates, with the only outside dependencies that they may have. Neither they nor these use the standard library.
 const PURE: [(&str, &[&str]); 7] = [
     ("raft", &[]),
-    ("broker/shard", &["rpds", "smallvec"]),
+    ("broker/core/shard", &["rpds", "smallvec"]),
     ("broker/balancer", &[]),
     ("broker/machines", &["bytes"]),
     ("broker/applications", &["bytes"]),
@@ -153,7 +153,7 @@ const PURE: [(&str, &[&str]); 7] = [
 const UNSAFE_FILES: [&str; 3] = [
     "storage/platform/src/ffi.rs",
     "storage/src/map.rs",
-    "broker/common/src/allocator.rs",
+    "broker/core/common/src/allocator.rs",
 ];
 
 fn root() -> PathBuf {
