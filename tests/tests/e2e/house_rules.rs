@@ -21,16 +21,16 @@ const LAYERS: [(&str, u8); 41] = [
     ("raft", 2),
     ("storage", 2),
     ("broker/kafka", 2),
-    ("broker/lua", 2),
+    ("broker/machines/lua", 2),
     ("broker/core/common", 2),
     ("broker/core/shard", 3),
     ("broker/kafka-client", 3),
     ("client", 3),
     ("broker/balancer", 4),
     ("broker/redrive", 4),
-    ("broker/machines", 4),
+    ("broker/machines/runtime", 4),
     ("broker/core/identity", 4),
-    ("broker/coordinators", 5),
+    ("broker/machines/coordinators", 5),
     ("broker/core/config", 6),
     ("broker/core/executor", 6),
     ("broker/core/engine", 7),
@@ -38,8 +38,8 @@ const LAYERS: [(&str, u8); 41] = [
     ("broker/bucket", 8),
     ("broker/core/peer", 8),
     // Above the engine, so that a change to a table does not rebuild the engine.
-    ("broker/tables", 8),
-    ("broker/applications", 8),
+    ("broker/machines/tables", 8),
+    ("broker/machines/applications", 8),
     ("tests/sim", 9),
     ("broker/services", 9),
     ("broker/links", 10),
@@ -58,20 +58,20 @@ const LAYERS: [(&str, u8); 41] = [
 /// Crates that may depend only on the listed workspace crates, although their layer would allow more.
 const RESTRICTED: [(&str, &[&str]); 8] = [
     ("proto/security", &["raftline-proto"]),
-    ("broker/lua", &["raftline-proto"]),
+    ("broker/machines/lua", &["raftline-proto"]),
     (
         "client",
         &["raftline-proto", "raftline-security", "raftline-wait"],
     ),
     ("broker/core/shard", &["raftline-proto", "raftline-raft"]),
     ("broker/balancer", &["raftline-proto", "raftline-shard"]),
-    ("broker/machines", &["raftline-proto", "raftline-shard"]),
+    ("broker/machines/runtime", &["raftline-proto", "raftline-shard"]),
     (
-        "broker/coordinators",
+        "broker/machines/coordinators",
         &["raftline-proto", "raftline-shard", "raftline-machines"],
     ),
     (
-        "broker/tables",
+        "broker/machines/tables",
         &["raftline-proto", "raftline-shard", "raftline-machines"],
     ),
 ];
@@ -115,12 +115,12 @@ const MODULE_LAYERS: [ModuleLayers; 4] = [
         ],
     },
     ModuleLayers {
-        sources: "broker/machines/src",
+        sources: "broker/machines/runtime/src",
         layers: &[("machine", &[]), ("runtime", &["machine"]), ("links", &[])],
         shared: &["footprint", "history", "limits", "progress"],
     },
     ModuleLayers {
-        sources: "broker/coordinators/src",
+        sources: "broker/machines/coordinators/src",
         layers: &[
             ("consumer_groups", &[]),
             ("shares", &[]),
@@ -129,7 +129,7 @@ const MODULE_LAYERS: [ModuleLayers; 4] = [
         shared: &["fields"],
     },
     ModuleLayers {
-        sources: "broker/tables/src",
+        sources: "broker/machines/tables/src",
         layers: &[("tables", &[]), ("redis", &["tables"])],
         shared: &[],
     },
@@ -140,13 +140,13 @@ const PURE: [(&str, &[&str]); 7] = [
     ("raft", &[]),
     ("broker/core/shard", &["rpds", "smallvec"]),
     ("broker/balancer", &[]),
-    ("broker/machines", &["bytes"]),
-    ("broker/applications", &["bytes"]),
+    ("broker/machines/runtime", &["bytes"]),
+    ("broker/machines/applications", &["bytes"]),
     (
-        "broker/coordinators",
+        "broker/machines/coordinators",
         &["bytes", "regex-automata", "regex-syntax"],
     ),
-    ("broker/tables", &["bytes", "lexical-write-float", "prost"]),
+    ("broker/machines/tables", &["bytes", "lexical-write-float", "prost"]),
 ];
 
 /// The only files that may hold unsafe code.
