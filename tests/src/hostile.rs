@@ -33,7 +33,7 @@ use crate::event;
     clippy::missing_docs_in_private_items,
     reason = "shared with the tests of raftline-kafka"
 )]
-#[path = "../../broker/kafka/tests/wire/support.rs"]
+#[path = "../../broker/formats/kafka/tests/wire/support.rs"]
 mod support;
 mod target;
 

@@ -14,13 +14,13 @@ const LAYERS: [(&str, u8); 41] = [
     ("storage/platform", 0),
     ("tests/wait", 0),
     ("proto/model", 0),
-    ("broker/schemas", 0),
-    ("broker/codec", 1),
+    ("broker/formats/schemas", 0),
+    ("broker/formats/codec", 1),
     ("proto", 1),
     ("proto/security", 2),
     ("raft", 2),
     ("storage", 2),
-    ("broker/kafka", 2),
+    ("broker/formats/kafka", 2),
     ("broker/machines/lua", 2),
     ("broker/core/common", 2),
     ("broker/core/shard", 3),
@@ -650,7 +650,7 @@ fn public_types_and_functions_are_documented() {
     ];
 
     // Their names are those of Kafka's APIs, messages and errors.
-    const NAMED_BY_KAFKA: [&str; 2] = ["broker/kafka/src/error.rs", "broker/kafka/src/messages.rs"];
+    const NAMED_BY_KAFKA: [&str; 2] = ["broker/formats/kafka/src/error.rs", "broker/formats/kafka/src/messages.rs"];
 
     let is_library = |path: &&PathBuf| {
         let name = path
