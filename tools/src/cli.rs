@@ -1,11 +1,14 @@
 //! The clap definition of the `raftline` command and its subcommands.
 
-use crate::global_options::GlobalOptions;
-use crate::{
-    acl, backup, bench, broker, bucket, cert, cluster, consume, context, debug, demo, dev, dlq,
-    explain, generate, group, link, lock, log, partition, produce, quota, schema, share, table,
-    top, topic, trace, transaction, user,
-};
+use crate::access::{acl, cert, quota, user};
+use crate::groups::{group, share, transaction};
+use crate::local::{bench, broker, context, demo, dev, generate};
+use crate::operations::{cluster, debug, explain, log, top};
+use crate::records::{consume, dlq, produce, trace};
+use crate::support::global_options::GlobalOptions;
+use crate::tables::{lock, table};
+use crate::topics::{partition, schema, topic};
+use crate::transfers::{backup, bucket, link};
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Parser, Subcommand};
 

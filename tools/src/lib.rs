@@ -4,69 +4,41 @@
 //! 1 on failure, 2 for invalid arguments, and 10 for an unhealthy cluster, a denied `acl test` or a failed check of a
 //! link, a backup or the bucket. [`lock`] has further codes.
 //!
-//! Start reading at [`cli`], which defines the commands. Several commands share [`output`], [`mod@format`], [`time`],
-//! [`lines`] and [`processes`].
+//! Start reading at [`cli`], which defines the commands. Each group of commands has a folder, and [`support`] holds the
+//! helpers below them.
 #![forbid(unsafe_code)]
 
-pub mod acl;
-pub mod backup;
-pub mod bench;
-pub mod broker;
-pub mod bucket;
-pub mod cert;
+pub mod access;
 pub mod cli;
-pub mod clock;
-pub mod cluster;
-pub mod consume;
-pub mod context;
-pub mod debug;
-pub mod demo;
-pub mod dev;
-pub mod dlq;
-mod escape;
-pub mod explain;
-mod failure;
-pub mod format;
-pub mod generate;
-pub mod global_options;
-pub mod group;
-mod input;
-pub mod lines;
-pub mod link;
-pub mod lock;
-pub mod log;
-pub mod login;
-pub mod output;
-pub mod partition;
-pub mod processes;
-pub mod produce;
-mod progress;
-pub mod quota;
-pub mod schema;
-mod scrapes;
-pub mod share;
-mod signals;
-pub mod table;
-pub mod time;
-pub mod timeouts;
-pub mod top;
-pub mod topic;
-pub mod trace;
-pub mod transaction;
-mod units;
-pub mod user;
+pub mod groups;
+pub mod local;
+pub mod operations;
+pub mod records;
+pub mod support;
+pub mod tables;
+pub mod topics;
+pub mod transfers;
 
+use access::{acl, cert, quota, user};
 use anyhow::Context as _;
 use clap::{ArgMatches, CommandFactory as _, FromArgMatches as _};
 use cli::{Cli, Command};
-use failure::{Code, OrCode as _};
-use global_options::GlobalOptions;
-use output::OutputFormat;
-use partition::PartitionCommand;
+use groups::{group, share, transaction};
+use local::{bench, broker, context, demo, dev, generate};
+use operations::{cluster, debug, explain, log, top};
+use records::{consume, dlq, produce, trace};
 use std::io::{self, IsTerminal};
 use std::process::ExitCode;
+use support::failure::{Code, OrCode as _};
+use support::global_options::GlobalOptions;
+use support::output::OutputFormat;
+use support::{failure, output, timeouts};
+use tables::{lock, table};
+use topics::partition::PartitionCommand;
+use topics::{partition, schema, topic};
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
+use transfers::{backup, bucket, link};
 
 /// Exit code of `cluster health` when the cluster is not healthy.
 pub const NOT_HEALTHY: u8 = 10;

@@ -64,8 +64,14 @@ const RESTRICTED: [(&str, &[&str]); 8] = [
         &["raftline-proto", "raftline-security", "raftline-wait"],
     ),
     ("broker/core/shard", &["raftline-proto", "raftline-raft"]),
-    ("broker/transfers/balancer", &["raftline-proto", "raftline-shard"]),
-    ("broker/machines/runtime", &["raftline-proto", "raftline-shard"]),
+    (
+        "broker/transfers/balancer",
+        &["raftline-proto", "raftline-shard"],
+    ),
+    (
+        "broker/machines/runtime",
+        &["raftline-proto", "raftline-shard"],
+    ),
     (
         "broker/machines/coordinators",
         &["raftline-proto", "raftline-shard", "raftline-machines"],
@@ -146,7 +152,10 @@ const PURE: [(&str, &[&str]); 7] = [
         "broker/machines/coordinators",
         &["bytes", "regex-automata", "regex-syntax"],
     ),
-    ("broker/machines/tables", &["bytes", "lexical-write-float", "prost"]),
+    (
+        "broker/machines/tables",
+        &["bytes", "lexical-write-float", "prost"],
+    ),
 ];
 
 /// The only files that may hold unsafe code.
@@ -650,7 +659,10 @@ fn public_types_and_functions_are_documented() {
     ];
 
     // Their names are those of Kafka's APIs, messages and errors.
-    const NAMED_BY_KAFKA: [&str; 2] = ["broker/formats/kafka/src/error.rs", "broker/formats/kafka/src/messages.rs"];
+    const NAMED_BY_KAFKA: [&str; 2] = [
+        "broker/formats/kafka/src/error.rs",
+        "broker/formats/kafka/src/messages.rs",
+    ];
 
     let is_library = |path: &&PathBuf| {
         let name = path

@@ -7,9 +7,9 @@ use raftline_proto::entry::{EntryHeader, EntryKind};
 use raftline_proto::ids::{EntryId, GroupId, Index, Offset, Position, Term};
 use raftline_proto::time::Timestamp;
 use raftline_storage::{CompactionRule, Log, LogOptions, RealDisk};
-use raftline_tools::log::diff::compare;
-use raftline_tools::log::location::find;
-use raftline_tools::log::verify::check;
+use raftline_tools::operations::log::diff::compare;
+use raftline_tools::operations::log::location::find;
+use raftline_tools::operations::log::verify::check;
 use std::path::Path;
 use std::process::Stdio;
 

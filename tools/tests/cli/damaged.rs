@@ -3,9 +3,9 @@
 
 use crate::common::{Broker, cli_command};
 use crate::wording::{assert_wording, without_numbers};
-use raftline_tools::log::diff::compare_all;
-use raftline_tools::log::location::find;
-use raftline_tools::log::verify::{LogCheck, check};
+use raftline_tools::operations::log::diff::compare_all;
+use raftline_tools::operations::log::location::find;
+use raftline_tools::operations::log::verify::{LogCheck, check};
 use std::path::{Path, PathBuf};
 
 /// Returns a broker that was killed after acknowledging a few records, and the directory of their log.

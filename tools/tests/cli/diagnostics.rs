@@ -83,7 +83,7 @@ fn the_log_level_changes_at_run_time() {
 #[test]
 fn each_broker_is_asked_and_a_change_is_audited() {
     let mut three = ThreeBrokers::start_all_with(3, &["--audit=true"]);
-    let began = raftline_tools::clock::monotonic();
+    let began = raftline_tools::support::clock::monotonic();
     three.run(&words("cluster log-level warn --broker 2"));
 
     let (_, levels) = three.run(&words("cluster log-level"));

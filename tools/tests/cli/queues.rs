@@ -7,7 +7,7 @@ use futures_util::future::join_all;
 use raftline_client::descriptions::ShareGroupDescription;
 use raftline_client::*;
 use raftline_proto::queues::{self as pb, queue_request::Request, queues_client::QueuesClient};
-use raftline_tools::clock::{monotonic, wall_ms};
+use raftline_tools::support::clock::{monotonic, wall_ms};
 use raftline_wait::TEST_TIMEOUT;
 use raftline_wait::eventually_async;
 use std::collections::{BTreeMap, BTreeSet};

@@ -5,7 +5,7 @@
 
 use crate::common::{Broker, cli_command};
 use expect_test::expect_file;
-use raftline_tools::clock::monotonic;
+use raftline_tools::support::clock::monotonic;
 use raftline_wait::eventually;
 use regex::Regex;
 use std::collections::BTreeMap;

@@ -1,0 +1,144 @@
+//! `raftline cluster upgrade`: shows and raises the cluster's feature level.
+//!
+//! During a rolling upgrade, new brokers write only formats that the old ones can read. Finalizing the upgrade enables
+//! the new formats, and rules out a rollback.
+
+use super::ClusterSnapshot;
+use crate::support::failure::{Code, fail};
+use crate::support::global_options::GlobalOptions;
+use crate::support::output::{OutputFormat, print, print_json, table};
+use crate::support::timeouts;
+use clap::Subcommand;
+use raftline_client::descriptions::NodeStatus;
+use serde_json::json;
+use std::process::ExitCode;
+
+/// The subcommands of `raftline cluster upgrade`.
+#[derive(Clone, Copy, Debug, Subcommand)]
+pub enum UpgradeCommand {
+    /// Show the cluster's feature level and the highest level that each broker supports.
+    Status,
+    /// Enable the features of a new version by raising the feature level. Upgrade all brokers first.
+    ///
+    /// Afterwards, older versions can neither join the cluster nor read its data directories.
+    Finalize {
+        /// Target feature level [default: the highest that all brokers support].
+        #[arg(long, value_name = "LEVEL", value_parser = clap::value_parser!(u32).range(1..))]
+        to: Option<u32>,
+    },
+}
+
+/// The cluster's current feature level, and the highest level to which it could be raised.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Levels {
+    /// The cluster's current feature level.
+    pub now: u32,
+    /// The highest feature level that all brokers support, or `None` if a broker did not respond.
+    pub known_by_all: Option<u32>,
+}
+
+impl Levels {
+    /// Extracts the feature levels from the brokers' statuses. Returns `None` if no broker responded.
+    #[must_use]
+    pub fn of(sight: &ClusterSnapshot) -> Option<Self> {
+        let told = sight
+            .nodes
+            .values()
+            .filter_map(|status| status.as_ref().ok());
+        let now = told.map(|status| status.feature_level.max(1)).max()?;
+        let known = |status: &Result<NodeStatus, _>| status.as_ref().ok().map(max_level);
+        let known: Option<Vec<u32>> = sight.nodes.values().map(known).collect();
+
+        Some(Self {
+            now,
+            known_by_all: known.and_then(|known| known.into_iter().min()),
+        })
+    }
+
+    /// Returns the feature level to which the cluster could be raised now, if any.
+    #[must_use]
+    pub fn next(self) -> Option<u32> {
+        self.known_by_all.filter(|known| *known > self.now)
+    }
+}
+
+/// Returns the highest feature level that a broker supports. A broker version that reports no level supports only
+/// level 1.
+fn max_level(status: &NodeStatus) -> u32 {
+    status.feature_level_max.max(1)
+}
+
+pub(super) async fn finalize(common: &GlobalOptions, to: Option<u32>) -> anyhow::Result<ExitCode> {
+    let raised = async { anyhow::Ok(common.client().await?.admin().finalize_upgrade(to).await?) };
+    let level = timeouts::bounded(common, raised).await?;
+    match common.output {
+        OutputFormat::Json => print_json(&json!({ "feature_level": level }))?,
+        OutputFormat::Text => {
+            let highest = if to.is_none() {
+                ", the highest that all its brokers support"
+            } else {
+                ""
+            };
+            print(&format!(
+                "the cluster is at feature level {level}{highest}\n"
+            ))?;
+        }
+    }
+
+    Ok(ExitCode::SUCCESS)
+}
+
+pub(super) fn show(sight: &ClusterSnapshot, output: OutputFormat) -> anyhow::Result<()> {
+    let levels = Levels::of(sight);
+    if output == OutputFormat::Json {
+        let brokers = sight.nodes.iter().map(|(node, status)| {
+            let status = status.as_ref().ok();
+            json!({
+                "node": node,
+                "version": status.map(|status| &status.version),
+                "feature_level_max": status.map(max_level),
+            })
+        });
+        let brokers: Vec<_> = brokers.collect();
+
+        print_json(&json!({
+            "feature_level": levels.map(|levels| levels.now),
+            "known_by_all": levels.and_then(|levels| levels.known_by_all),
+            "brokers": brokers,
+        }))?;
+        return Ok(());
+    }
+
+    let Some(levels) = levels else {
+        fail!(
+            Code::BrokerDown,
+            "the feature level is unknown, because no broker answered the status request. Run `raftline \
+             cluster health` to see why"
+        )
+    };
+
+    let hint = match (levels.next(), levels.known_by_all) {
+        (Some(next), _) => format!(
+            "all brokers support level {next}: run `raftline cluster upgrade finalize` once you no longer need to \
+             roll back"
+        ),
+        (None, None) => "the level cannot be raised, because not all brokers answer".to_owned(),
+        (None, Some(_)) => "this is the highest level that all brokers support".to_owned(),
+    };
+
+    let rows = sight.nodes.iter().map(|(node, status)| match status {
+        Ok(status) => vec![
+            node.to_string(),
+            status.version.clone(),
+            max_level(status).to_string(),
+        ],
+        Err(_) => vec![node.to_string(), "-".into(), "DOWN".into()],
+    });
+    let rows: Vec<Vec<String>> = rows.collect();
+    let brokers = table(&[">NODE", "VERSION", ">MAX LEVEL"], &rows);
+
+    Ok(print(&format!(
+        "the cluster is at feature level {}; {hint}\n\n{brokers}",
+        levels.now
+    ))?)
+}

@@ -1,0 +1,198 @@
+//! Parses durations such as `7d` and sizes such as `1GB`, in flags and in topic configs. A number without a unit is in
+//! the unit that the flag or config names.
+
+use crate::support::failure::{Code, failure, require};
+use raftline_broker::config::units;
+use raftline_client::ErrorCode;
+use raftline_shard::topic_configs::{CONFIG_KEYS, ConfigKey};
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+/// Parses a number of seconds, which may have a fraction, or a duration with units.
+pub(crate) fn seconds(text: &str) -> Result<f64, String> {
+    let plain = text
+        .trim()
+        .parse()
+        .ok()
+        .filter(|seconds| Duration::try_from_secs_f64(*seconds).is_ok());
+    plain
+        .or_else(|| Some(Duration::from_millis(units::millis(text)?).as_secs_f64()))
+        .ok_or_else(|| format!("expected a number of seconds, or {DURATION}"))
+}
+
+/// Returns a parser for a whole number of seconds in `range`, which may be written with units.
+pub(crate) fn whole_seconds(
+    range: RangeInclusive<u64>,
+) -> impl Fn(&str) -> Result<u64, String> + Clone + Send + Sync + 'static {
+    move |text| {
+        let with_unit = || {
+            units::millis(text)
+                .filter(|ms| ms.is_multiple_of(1000))
+                .map(|ms| ms / 1000)
+        };
+
+        text.trim().parse().ok().or_else(with_unit).filter(|seconds| range.contains(seconds)).ok_or_else(
+            || {
+                let least = range.start();
+                let most = range.end();
+                format!(
+                    "expected {least} to {most} whole seconds, as a number or as a duration such as 30s or 5m"
+                )
+            },
+        )
+    }
+}
+
+/// Parses a number of milliseconds, or a duration with units.
+pub(crate) fn millis(text: &str) -> Result<u64, String> {
+    let parsed = text.trim().parse().ok().or_else(|| units::millis(text));
+    parsed.ok_or_else(|| format!("expected a number of milliseconds, or {DURATION}"))
+}
+
+/// Parses a number of bytes, or a size with a unit. A unit must end in `B`, because tools disagree on whether `1G` is a
+/// power of 1000 or of 1024.
+pub(crate) fn bytes<T: TryFrom<u64>>(text: &str) -> Result<T, String> {
+    let text = text.trim();
+    let with_unit = || {
+        let size = text
+            .parse::<bytesize::ByteSize>()
+            .ok()
+            .filter(|_| text.ends_with(['b', 'B']))?;
+        // The library saturates on overflow.
+        Some(size.as_u64()).filter(|bytes| *bytes < u64::MAX)
+    };
+    text.parse().ok().or_else(with_unit).and_then(|bytes| T::try_from(bytes).ok()).ok_or_else(|| {
+        "expected a number of bytes, or a size such as 64KiB, 1GiB (powers of 1024) or 1GB (powers of 1000)".into()
+    })
+}
+
+/// Converts the values of the topic configs that hold a duration or a size to the plain numbers that brokers expect.
+///
+/// # Errors
+/// Such a value is neither an integer nor has a valid unit, or a name is misspelt.
+pub(crate) fn topic_configs(
+    configs: Vec<(String, String)>,
+) -> anyhow::Result<BTreeMap<String, String>> {
+    for (name, _) in &configs {
+        check_spelling(name)?;
+    }
+
+    let convert = |(name, value): (String, String)| {
+        let is_plain = value.trim().parse::<i64>().is_ok() || ConfigKey::find(&name).is_none();
+        let number = match name.rsplit('.').next() {
+            Some("ms") if !is_plain => millis(&value),
+            Some("bytes") if !is_plain => bytes(&value),
+            _ => return Ok((name, value)),
+        };
+
+        let hint = if name.starts_with("retention.") {
+            ". For no limit, use -1"
+        } else {
+            ""
+        };
+        let number = number.map_err(|why| {
+            failure!(
+                Code::InvalidArgument,
+                "`{value}` is not a valid value for {name}: {why}{hint}"
+            )
+        })?;
+        Ok((name, number.to_string()))
+    };
+
+    configs.into_iter().map(convert).collect()
+}
+
+/// Formats a topic config's value, followed by a readable form if it is a large duration or size.
+pub(crate) fn config_text(name: &str, value: &str) -> String {
+    match (name.rsplit('.').next(), value.parse::<u64>()) {
+        (_, Ok(number)) if number == i64::MAX.unsigned_abs() => value.to_owned(),
+        (Some("ms"), Ok(ms @ 1000..)) => format!("{value} ({})", format_millis(ms)),
+        (Some("bytes"), Ok(bytes @ 1024..)) => {
+            format!("{value} ({})", crate::support::output::bytes(bytes))
+        }
+        _ => value.to_owned(),
+    }
+}
+
+/// Formats a duration exactly, in a form that [`millis`] reads.
+pub(crate) fn format_millis(mut ms: u64) -> String {
+    let mut text = String::new();
+    for (unit, length) in [
+        ("d", 86_400_000),
+        ("h", 3_600_000),
+        ("m", 60_000),
+        ("s", 1000),
+        ("ms", 1),
+    ] {
+        if ms >= length {
+            text += &format!("{}{unit}", ms / length);
+            ms %= length;
+        }
+    }
+
+    if text.is_empty() {
+        "0s".to_owned()
+    } else {
+        text
+    }
+}
+
+/// Rejects a name that is nearly that of a topic config. Other unknown names pass, because a newer broker may know them.
+fn check_spelling(name: &str) -> anyhow::Result<()> {
+    let prefix = format!("{name}.");
+    let similar: Vec<&str> = CONFIG_KEYS
+        .iter()
+        .map(|key| key.name)
+        .filter(|known| known.starts_with(&prefix) || strsim::osa_distance(known, name) <= 2)
+        .collect();
+
+    require!(
+        similar.is_empty() || similar.contains(&name),
+        Code::from(ErrorCode::InvalidConfig),
+        "unknown topic config `{name}`: did you mean {}?",
+        similar.join(" or ")
+    );
+    Ok(())
+}
+
+const DURATION: &str = "a duration such as 500ms, 30s, 15m, 1h30m or 7d";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_plain_number_keeps_the_unit_of_its_flag() {
+        assert_eq!([seconds("0.5"), seconds("500ms")], [Ok(0.5), Ok(0.5)]);
+        assert_eq!([millis("5"), millis("5s")], [Ok(5), Ok(5000)]);
+        assert_eq!(
+            ["60", "1m", "61", "1500ms"].map(|text| whole_seconds(1..=60)(text).ok()),
+            [Some(60), Some(60), None, None]
+        );
+        assert!(
+            ["-1", "nan", "inf", "1e99"]
+                .iter()
+                .all(|text| seconds(text).is_err())
+        );
+    }
+
+    #[test]
+    fn ambiguous_sizes_are_rejected() {
+        assert_eq!(
+            ["1GB", "1 gib", "1.5KiB"].map(bytes::<u64>),
+            [Ok(1_000_000_000), Ok(1 << 30), Ok(1536)]
+        );
+        for text in ["1G", "1.000", "1,5GB", "GB", "-1GB", "99999999999EB"] {
+            assert!(bytes::<u64>(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn formatted_durations_are_read_back() {
+        assert_eq!(format_millis(5_400_000), "1h30m");
+        for ms in [0, 1, 999, 61_001, 604_800_000, u64::MAX] {
+            assert_eq!(millis(&format_millis(ms)), Ok(ms));
+        }
+    }
+}

@@ -1,0 +1,4 @@
+//! Commands for tables and locks.
+
+pub mod lock;
+pub mod table;

@@ -1,0 +1,274 @@
+//! `raftline table export` and `import`. All data passes through a file, which is checked before the table changes.
+//!
+//! `file` reads and writes frames. `etcd_source`, `redis_source` and `region_source` produce them, and `etcd_target`
+//! and `redis_target` check and import them.
+
+mod etcd_source;
+mod etcd_target;
+mod file;
+mod progress;
+mod redis_commands;
+mod redis_connection;
+mod redis_source;
+mod redis_target;
+mod redis_values;
+mod region_source;
+mod source_login;
+
+use crate::support::failure::{Code, failure, require};
+use crate::support::global_options::GlobalOptions;
+use crate::support::output;
+use anyhow::Context as _;
+use clap::{ArgGroup, Args};
+use file::FrameReader;
+use progress::Progress;
+use raftline_client::{Client, NewTable, TableError, TableExport, TableKind};
+use raftline_proto::table_file::Contents;
+use serde_json::json;
+use source_login::SourceLogin;
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::io::Write as _;
+use std::path::{self, PathBuf};
+use tempfile::NamedTempFile;
+
+/// The options of `raftline table export`.
+#[derive(Debug, Args)]
+pub struct ExportArgs {
+    /// Table name.
+    table: String,
+    /// The file to write. An existing file is replaced once the export is complete.
+    file: PathBuf,
+}
+
+/// The options of `raftline table import`.
+#[derive(Debug, Args)]
+#[command(
+    group = ArgGroup::new("source").required(true).args(["file", "from_redis", "from_etcd"]),
+    override_usage = "raftline table import [OPTIONS] <TABLE> <FILE|--from-redis <HOST:PORT>|--from-etcd <HOST:PORT>>"
+)]
+pub struct ImportArgs {
+    /// Table name. A missing table is created with the default settings.
+    table: String,
+    /// A file from `raftline table export`, or from `etcdctl snapshot save` against Raftline.
+    file: Option<PathBuf>,
+    /// Copy a running Redis or Valkey. For a Redis Cluster, name any of its nodes.
+    #[arg(long, value_name = "HOST:PORT", value_parser = source_login::parse_address)]
+    from_redis: Option<String>,
+    /// Copy a running etcd.
+    #[arg(long, value_name = "HOST:PORT", value_parser = source_login::parse_address)]
+    from_etcd: Option<String>,
+    /// Delete all keys of the table first. Without this option, the table must be empty.
+    #[arg(long)]
+    replace: bool,
+    #[command(flatten)]
+    login: SourceLogin,
+}
+
+/// The totals of a checked file.
+#[derive(Default)]
+struct Inventory {
+    kind: TableKind,
+    keys: u64,
+    leases: u64,
+    /// `None` for Redis.
+    revision: Option<i64>,
+    /// The bytes that the data counts against a quota. For Redis, a lower bound.
+    cost: u64,
+    databases: BTreeSet<u8>,
+    has_streams: bool,
+}
+
+pub(super) async fn export(common: &GlobalOptions, args: &ExportArgs) -> anyhow::Result<()> {
+    let target = path::absolute(&args.file)?;
+    let folder = target.parent().unwrap_or(&target);
+    let unwritable = || format!("cannot write {}", args.file.display());
+    require!(
+        target.is_file() || !target.exists(),
+        Code::InvalidArgument,
+        "{}: it is not a regular file",
+        unwritable()
+    );
+
+    let client = common.client().await?;
+    let partial = NamedTempFile::with_suffix_in(".partial", folder).with_context(unwritable)?;
+    let file = partial.as_file();
+    let table = client.table(&args.table);
+    match table.status().await {
+        Ok(_) => download(Box::pin(table.export()).await?, file).await?,
+        Err(TableError::NotATable { .. }) => {
+            Box::pin(region_source::save(
+                &client,
+                &args.table,
+                common.timeout(),
+                file,
+            ))
+            .await?
+        }
+        Err(error) => return Err(error.into()),
+    }
+
+    let inventory = check(file)?;
+    file.sync_all().with_context(unwritable)?;
+    let file = partial.persist(&target).with_context(unwritable)?;
+    File::open(folder)?.sync_all()?;
+
+    let text = format!("Exported table {} to {}", args.table, args.file.display());
+    report(common, &args.table, &text, &inventory, &file)
+}
+
+pub(super) async fn import(common: &GlobalOptions, args: &ImportArgs) -> anyhow::Result<()> {
+    let client = common.client().await?;
+    let file = Box::pin(open_source(common, args))
+        .await
+        .context(UNCHANGED)?;
+    let mut inventory = check(&file).context(UNCHANGED)?;
+    Box::pin(create_if_missing(&client, &args.table, inventory.kind))
+        .await
+        .context(UNCHANGED)?;
+
+    let interrupted = || {
+        format!(
+            "the import stopped, and table `{}` may hold a part of the data. To start again, repeat the command \
+         with --replace. Cause",
+            args.table
+        )
+    };
+    if inventory.kind == TableKind::Etcd {
+        let table = client.table(&args.table);
+        Box::pin(etcd_target::prepare(&table, args, &inventory))
+            .await
+            .context(UNCHANGED)?;
+        let revision = Box::pin(etcd_target::load(&table, args, &file))
+            .await
+            .with_context(interrupted)?;
+        inventory.revision = Some(revision.0.cast_signed());
+    } else {
+        let table = client.redis_table(&args.table);
+        Box::pin(redis_target::prepare(&table, args, &inventory))
+            .await
+            .context(UNCHANGED)?;
+        Box::pin(redis_target::load(&table, args, &file))
+            .await
+            .with_context(interrupted)?;
+    }
+
+    let text = format!("Imported table {}", args.table);
+    report(common, &args.table, &text, &inventory, &file)
+}
+
+impl ImportArgs {
+    fn check_emptiness(&self, is_empty: bool) -> anyhow::Result<()> {
+        require!(
+            is_empty || self.replace,
+            Code::InvalidState,
+            "table `{}` is not empty. Choose another table, or delete its keys with --replace",
+            self.table
+        );
+        Ok(())
+    }
+}
+
+impl Inventory {
+    fn check_quota(&self, quota_bytes: u64) -> anyhow::Result<()> {
+        require!(
+            self.cost <= quota_bytes,
+            Code::InvalidState,
+            "the data needs at least {}, and the table's quota is {}. Raise the topic config \
+             raftline.table.quota.bytes",
+            output::bytes(self.cost),
+            output::bytes(quota_bytes)
+        );
+        Ok(())
+    }
+}
+
+async fn download(mut export: TableExport, mut file: &File) -> anyhow::Result<()> {
+    let mut progress = Progress::new("Copying", None);
+    while let Some(part) = export.next_part().await? {
+        file.write_all(&part)?;
+        progress.advance(part.len());
+    }
+    Ok(())
+}
+
+/// Opens the file to import, or copies a running server to a temporary one.
+async fn open_source(common: &GlobalOptions, args: &ImportArgs) -> anyhow::Result<File> {
+    if let Some(path) = &args.file {
+        return File::open(path).with_context(|| format!("cannot read {}", path.display()));
+    }
+
+    let file = tempfile::tempfile().context("cannot create a temporary file. Set TMPDIR")?;
+    if let Some(address) = &args.from_redis {
+        let saved = redis_source::save(address, &args.login, common.timeout(), &file).await;
+        saved.with_context(|| format!("cannot copy the Redis at {address}"))?;
+    } else if let Some(address) = &args.from_etcd {
+        let saved = etcd_source::save(address, &args.login, common.timeout(), &file).await;
+        saved.with_context(|| format!("cannot copy the etcd at {address}"))?;
+    }
+
+    Ok(file)
+}
+
+fn check(file: &File) -> anyhow::Result<Inventory> {
+    let (contents, frames) = FrameReader::open(file, "Checking")?;
+    match contents {
+        Contents::Etcd => etcd_target::check(frames),
+        Contents::Redis => redis_target::check(frames),
+    }
+}
+
+async fn create_if_missing(client: &Client, name: &str, kind: TableKind) -> anyhow::Result<()> {
+    let found = if kind == TableKind::Etcd {
+        client.table(name).status().await.map(drop)
+    } else {
+        client.redis_table(name).status().await.map(drop)
+    };
+
+    match found {
+        Err(TableError::NotFound { .. }) => {
+            let table = NewTable::new(name).kind(kind);
+            Ok(client.admin().create_table(&table).await?)
+        }
+        Err(TableError::NotATable { .. }) => Err(failure!(
+            Code::WrongType,
+            "the data needs a table of kind {}, and `{name}` is not one. Choose another name",
+            kind.name()
+        )),
+        found => Ok(found?),
+    }
+}
+
+fn report(
+    common: &GlobalOptions,
+    table: &str,
+    outcome: &str,
+    inventory: &Inventory,
+    file: &File,
+) -> anyhow::Result<()> {
+    let bytes = file.metadata()?.len();
+    let mut text = format!(
+        "{outcome}\nkeys      {}\nsize      {}\n",
+        output::count(inventory.keys),
+        output::bytes(bytes)
+    );
+    let mut document = json!({
+        "table": table,
+        "kind": inventory.kind.name(),
+        "keys": inventory.keys,
+        "size_bytes": bytes,
+    });
+
+    if let Some(revision) = inventory.revision {
+        text += &format!(
+            "leases    {}\nrevision  {revision}\n",
+            output::count(inventory.leases)
+        );
+        document["leases"] = json!(inventory.leases);
+        document["revision"] = json!(revision);
+    }
+
+    common.print(&text, &document)
+}
+
+const UNCHANGED: &str = "nothing was imported";

@@ -1,0 +1,114 @@
+//! Warns when a change of configs lets retention or compaction delete a topic's existing records.
+
+use crate::support::clock::wall_ms;
+use crate::support::output::count;
+use crate::topics::partition::offset_ranges;
+use raftline_client::{Admin, PartitionIndex, StartAt, Timestamp, TopicPartition};
+use raftline_proto::limits::FUTURE_MS_MAX;
+use raftline_shard::topic_configs::Settings;
+use std::collections::BTreeMap;
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// Returns the warnings for a change that is about to be made, and spends at most `patience` on them. A missing
+/// permission or leader must not prevent the change.
+pub(super) async fn warnings(
+    admin: &Admin,
+    name: &str,
+    (set, reset): (&BTreeMap<String, String>, &[String]),
+    patience: Duration,
+) -> Vec<String> {
+    let Ok(Ok(described)) = timeout(patience / 2, admin.describe_topic(name)).await else {
+        return Vec::new();
+    };
+    let indexes = described
+        .topic
+        .into_iter()
+        .flat_map(|topic| topic.partitions);
+    let partitions: Vec<_> = indexes
+        .map(|it| TopicPartition::new(name, PartitionIndex(it.partition)))
+        .collect();
+
+    let mut configs: BTreeMap<_, _> = described
+        .configs
+        .iter()
+        .map(|it| (it.name.clone(), it.value.clone()))
+        .collect();
+    let before = Settings::of(&configs);
+
+    for config in described.configs {
+        if reset.contains(&config.name) {
+            configs.insert(config.name, config.default_value);
+        }
+    }
+    configs.extend(set.clone());
+
+    let mut warnings = Vec::new();
+    for (rule, kept_from) in stricter_rules(before, Settings::of(&configs)) {
+        let records =
+            match timeout(patience / 6, records_before(admin, &partitions, kept_from)).await {
+                Ok(Ok(0)) => continue,
+                Ok(Ok(records)) => format!("up to {}", count(records)),
+                Ok(Err(_)) | Err(_) => "an unknown number".to_owned(),
+            };
+        warnings.push(format!("warning: {name} now keeps {rule}, which can permanently delete {records} of its records"));
+    }
+
+    warnings
+}
+
+/// Describes each limit that has become stricter, with the position from which it deletes nothing.
+fn stricter_rules(before: Settings, after: Settings) -> Vec<(String, StartAt)> {
+    let mut rules = Vec::new();
+    if let Some(millis) = after.retention_ms
+        && before.retention_ms.is_none_or(|old| millis < old)
+    {
+        let oldest = Timestamp(wall_ms().saturating_sub(millis).max(0));
+        rules.push((
+            format!("records for {} milliseconds", count(millis.unsigned_abs())),
+            StartAt::Timestamp(oldest),
+        ));
+    }
+
+    if let Some(bytes) = after.retention_bytes
+        && before.retention_bytes.is_none_or(|old| bytes < old)
+    {
+        rules.push((
+            format!("{} bytes per partition", count(bytes)),
+            StartAt::End,
+        ));
+    }
+
+    if after.cleanup.compacts() && !before.cleanup.compacts() {
+        rules.push(("only the last record of each key".to_owned(), StartAt::End));
+    }
+
+    rules
+}
+
+async fn records_before(
+    admin: &Admin,
+    partitions: &[TopicPartition],
+    position: StartAt,
+) -> anyhow::Result<u64> {
+    let ranges = offset_ranges(admin, partitions).await?;
+    let mut kept = admin.list_offsets(partitions, position).await?;
+
+    // A record that is over a century ahead ages from its arrival, so it protects none of the later ones.
+    if let StartAt::Timestamp(_) = position {
+        let horizon = StartAt::Timestamp(Timestamp(wall_ms() + FUTURE_MS_MAX));
+        let far_future = admin.list_offsets(partitions, horizon).await?;
+
+        for ((kept, far_future), (_, end)) in kept.iter_mut().zip(far_future).zip(&ranges) {
+            if *kept == far_future {
+                *kept = *end;
+            }
+        }
+    }
+
+    Ok(ranges
+        .into_iter()
+        .zip(kept)
+        .map(|((start, end), kept)| kept.min(end).get().saturating_sub(start.get()))
+        .sum())
+}

@@ -1,0 +1,176 @@
+//! `raftline topic create` and `raftline topic delete`, for one topic or many.
+
+use super::names::{self, TopicPatterns};
+use super::{CreateArgs, DeleteTopicsArgs, cap_warning};
+use crate::operations::cluster::ensure_formed;
+use crate::support::failure::{Code, require};
+use crate::support::global_options::GlobalOptions;
+use crate::support::output::{OutputFormat, note, print, print_json};
+use crate::support::{input, timeouts, units};
+use raftline_client::{Admin, AdminError, ErrorCode, NewTopic};
+use serde_json::{Value, json};
+
+/// The result for one topic, as a line of text and as JSON.
+type TopicOutcome = Result<(String, Value), AdminError>;
+
+pub(super) async fn create(common: &GlobalOptions, args: CreateArgs) -> anyhow::Result<()> {
+    let configs = units::topic_configs(args.configs)?;
+    let create = async |admin: &Admin, name: &str| -> TopicOutcome {
+        let topic = NewTopic::new(name)
+            .partitions(args.partitions.unwrap_or(0))
+            .replication(args.replication.unwrap_or(0))
+            .configs(configs.clone());
+
+        let created = admin.create_topic(&topic).await;
+        if created.is_ok() {
+            cap_warning::print(admin, name, &configs).await;
+        }
+
+        match created {
+            Ok(partitions) => Ok((
+                format!("Created topic {name} (partitions: {partitions})\n"),
+                json!({ "topic": name, "partitions": partitions, "created": true }),
+            )),
+            Err(error) if args.if_not_exists && error.code() == Some(ErrorCode::TopicExists) => {
+                Ok((
+                    format!("Topic {name} already exists\n"),
+                    json!({ "topic": name, "created": false }),
+                ))
+            }
+            Err(error) => Err(error),
+        }
+    };
+
+    if let Some(name) = names::single(&args.names) {
+        return change_one(common, name, create).await;
+    }
+
+    let names = names::expand(&args.names)?;
+    let admin = timeouts::bounded(common, common.client()).await?.admin();
+    change_each(common, &admin, &names, "created", create).await
+}
+
+pub(super) async fn delete(common: &GlobalOptions, args: DeleteTopicsArgs) -> anyhow::Result<()> {
+    let delete = async |admin: &Admin, name: &str| -> TopicOutcome {
+        let (text, deleted) = if args.dry_run {
+            (format!("Would delete topic {name}\n"), false)
+        } else {
+            match admin.delete_topic(name).await {
+                Ok(()) => (format!("Deleted topic {name}\n"), true),
+                Err(error)
+                    if args.if_exists
+                        && error.code() == Some(ErrorCode::UnknownTopicOrPartition) =>
+                {
+                    (format!("Topic {name} does not exist\n"), false)
+                }
+                Err(error) => return Err(error),
+            }
+        };
+
+        Ok((text, json!({ "topic": name, "deleted": deleted })))
+    };
+
+    if let Some(name) = names::single(&args.names).filter(|_| !args.regex) {
+        return change_one(common, name, delete).await;
+    }
+
+    let admin = timeouts::bounded(common, common.client()).await?.admin();
+    let names = match args.regex {
+        true => timeouts::bounded(common, matching_topics(&admin, &args)).await?,
+        false => names::expand(&args.names)?,
+    };
+
+    if args.regex && !args.yes && !args.dry_run && !names.is_empty() {
+        input::confirm_deletion(&format!(
+            "These topics and all their records will be deleted:\n  {}",
+            names.join("\n  ")
+        ))
+        .await?;
+    }
+
+    change_each(common, &admin, &names, "deleted", delete).await
+}
+
+async fn matching_topics(admin: &Admin, args: &DeleteTopicsArgs) -> anyhow::Result<Vec<String>> {
+    let patterns = TopicPatterns::new(&args.names)?;
+    let metadata = admin.overview(Vec::new()).await?;
+    ensure_formed(&metadata)?;
+
+    let names: Vec<_> = metadata
+        .topics
+        .into_iter()
+        .map(|topic| topic.name)
+        .filter(|name| patterns.matches(name))
+        .collect();
+    require!(
+        args.if_exists || !names.is_empty(),
+        Code::UnknownTopic,
+        "no topic name fully matches `{}`. Write `.*` for any text, and see `raftline topic list`",
+        args.names.join(", ")
+    );
+
+    Ok(names)
+}
+
+async fn change_one(
+    common: &GlobalOptions,
+    name: &str,
+    change: impl AsyncFn(&Admin, &str) -> TopicOutcome,
+) -> anyhow::Result<()> {
+    let changed = async { Ok(change(&common.client().await?.admin(), name).await?) };
+    let (text, document) = timeouts::bounded(common, changed).await?;
+    common.print(&text, &document)
+}
+
+/// Changes the topics in order, each within its own timeout. Continues after the cluster rejects a topic, but stops after
+/// a timeout, which every remaining topic would run into as well. `done` names the JSON field that reports success.
+async fn change_each(
+    common: &GlobalOptions,
+    admin: &Admin,
+    names: &[String],
+    done: &str,
+    change: impl AsyncFn(&Admin, &str) -> TopicOutcome,
+) -> anyhow::Result<()> {
+    let mut documents = Vec::new();
+    let mut failed = 0;
+    for name in names {
+        match change(admin, name).await {
+            Ok((text, document)) => {
+                if common.output == OutputFormat::Text {
+                    print(&text)?;
+                }
+                documents.push(document);
+            }
+            Err(error) => {
+                note(&format!("error: {name}: {error}"));
+                documents.push(json!({ "topic": name, done: false, "error": error.to_string() }));
+                failed += 1;
+                if !matches!(error, AdminError::Refused(_)) {
+                    break;
+                }
+            }
+        }
+    }
+
+    if common.output == OutputFormat::Json {
+        print_json(&documents)?;
+    }
+
+    let skipped = match names.get(documents.len()) {
+        Some(next) => {
+            format!(
+                ", and {} more were not tried, starting with {next}",
+                names.len() - documents.len()
+            )
+        }
+        None => String::new(),
+    };
+    require!(
+        failed == 0,
+        Code::Incomplete,
+        "{failed} of {} topics could not be {done}{skipped}. The errors above say why",
+        names.len()
+    );
+
+    Ok(())
+}

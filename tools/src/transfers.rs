@@ -1,0 +1,5 @@
+//! Commands that copy data into or out of a cluster.
+
+pub mod backup;
+pub mod bucket;
+pub mod link;

@@ -1,0 +1,156 @@
+//! `raftline backup`: takes, lists, describes and configures backups (docs/backups.md).
+
+mod description;
+mod settings;
+
+use crate::support::clock;
+use crate::support::global_options::GlobalOptions;
+use crate::support::output::table;
+use crate::support::progress::Progress;
+use crate::support::time::format_time;
+use crate::verdict;
+use anyhow::Context as _;
+use clap::Subcommand;
+use raftline_client::BackupCalls;
+use raftline_proto::backup_api as pb;
+use serde_json::{Value, json};
+use std::process::ExitCode;
+
+/// The subcommands of `raftline backup`.
+#[derive(Debug, Subcommand)]
+pub enum BackupCommand {
+    /// Take a backup now, and wait for it. Exits with 10 if it is not consistent.
+    Create,
+    /// List the backups, oldest first.
+    #[command(visible_alias = "ls")]
+    List,
+    /// Show a backup's topics, and the topics that it leaves out.
+    Describe {
+        /// Backup id [default: the last backup].
+        id: Option<String>,
+        /// Show the offsets of every partition.
+        #[arg(long)]
+        partitions: bool,
+    },
+    /// Show or change which topics are backed up, how often, and for how long.
+    Configure(settings::ConfigureArgs),
+}
+
+/// Runs a backup subcommand. `--timeout` applies to each request.
+///
+/// # Errors
+/// The brokers have no bucket, the bucket fails, or the backup does not exist.
+pub async fn run(common: &GlobalOptions, command: BackupCommand) -> anyhow::Result<ExitCode> {
+    let calls = &common.client().await?.admin().backup_calls();
+
+    match command {
+        BackupCommand::Create => create(common, calls).await,
+        BackupCommand::Configure(args) => settings::run(common, calls, &args).await,
+        BackupCommand::List => list(common, calls).await,
+        BackupCommand::Describe { id, partitions } => {
+            let request = pb::DescribeBackupRequest {
+                id: id.unwrap_or_default(),
+                with_partitions: partitions,
+            };
+            let backup = fetch(calls, &request).await?;
+
+            common.print(
+                &description::full_text(&backup),
+                &description::document(&backup),
+            )?;
+            Ok(ExitCode::SUCCESS)
+        }
+    }
+}
+
+async fn create(common: &GlobalOptions, calls: &BackupCalls) -> anyhow::Result<ExitCode> {
+    let backup = take(calls).await?;
+    common.print(&summary(&backup), &description::document(&backup))?;
+
+    Ok(verdict(backup.consistent))
+}
+
+/// Takes a backup, and shows its progress.
+pub(crate) async fn take(calls: &BackupCalls) -> anyhow::Result<pb::BackupDescription> {
+    let progress = Progress::start("Taking a backup");
+    let began = clock::monotonic();
+    let mut request = pb::CreateBackupRequest::default();
+
+    loop {
+        let response = calls
+            .create_backup(&request)
+            .await
+            .context("cannot take a backup")?;
+        if let Some(backup) = response.backup {
+            return Ok(backup);
+        }
+
+        request.ticket = response.ticket;
+        let seconds = clock::monotonic().duration_since(began).as_secs();
+        progress.show(&format!(
+            "Taking a backup ({seconds} s). `raftline bucket status` shows its uploads"
+        ));
+    }
+}
+
+/// Describes a new backup, and what it lacks.
+pub(crate) fn summary(backup: &pb::BackupDescription) -> String {
+    description::headline(backup) + &description::caveats(backup)
+}
+
+async fn list(common: &GlobalOptions, calls: &BackupCalls) -> anyhow::Result<ExitCode> {
+    let backups = calls
+        .list_backups(&pb::ListBackupsRequest {})
+        .await?
+        .backups;
+
+    let mut rows = Vec::new();
+    let mut documents = Vec::new();
+    for backup in &backups {
+        let time = format_time(backup.time_ms);
+        let consistent = match (backup.consistent, backup.damaged) {
+            (true, _) => "yes",
+            (false, true) => "no (damaged)",
+            (false, false) => "no",
+        };
+
+        documents.push(
+            json!({ "id": backup.id, "time_ms": backup.time_ms, "consistent": backup.consistent, "damaged": backup.damaged }),
+        );
+        rows.push(vec![backup.id.clone(), time, consistent.to_owned()]);
+    }
+
+    let text = match backups.last() {
+        None => "There are no backups yet. Take one with `raftline backup create`.\n".to_owned(),
+        Some(last) => {
+            table(&["ID", "TIME", "CONSISTENT"], &rows) + &caveats_of(calls, &last.id).await
+        }
+    };
+    common.print(&text, &Value::Array(documents))?;
+
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Describes what a backup lacks. An unreadable backup must not prevent the listing of the others.
+async fn caveats_of(calls: &BackupCalls, id: &str) -> String {
+    let request = pb::DescribeBackupRequest {
+        id: id.to_owned(),
+        with_partitions: false,
+    };
+
+    match fetch(calls, &request).await {
+        Ok(backup) => description::caveats(&backup),
+        Err(error) => format!("\nBackup {id} cannot be read: {error:#}\n"),
+    }
+}
+
+async fn fetch(
+    calls: &BackupCalls,
+    request: &pb::DescribeBackupRequest,
+) -> anyhow::Result<pb::BackupDescription> {
+    let response = calls.describe_backup(request).await?;
+
+    response
+        .backup
+        .context("internal error: the broker's reply has no backup")
+}
