@@ -37,7 +37,7 @@ pub mod table_binding;
 pub mod table_file;
 pub mod transactions;
 #[cfg(feature = "grpc")]
-mod unary;
+pub mod unary;
 
 pub use raftline_model::{access, ids, time};
 

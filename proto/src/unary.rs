@@ -43,7 +43,7 @@ where
 }
 
 /// Wraps a server's method, and returns it with the codec that it needs.
-pub(crate) fn boxed<Method, Received>(mut method: Method) -> (BoxCodec, BoxMethod)
+pub fn boxed<Method, Received>(mut method: Method) -> (BoxCodec, BoxMethod)
 where
     Method: UnaryService<Received> + Send + 'static,
     Method::Response: Message + 'static,
@@ -59,7 +59,7 @@ where
 }
 
 /// A server's method, with boxed messages.
-pub(crate) struct BoxMethod(Box<dyn FnMut(Request<Incoming>) -> Reply + Send>);
+pub struct BoxMethod(Box<dyn FnMut(Request<Incoming>) -> Reply + Send>);
 
 impl UnaryService<Incoming> for BoxMethod {
     type Response = Outgoing;
@@ -72,7 +72,7 @@ impl UnaryService<Incoming> for BoxMethod {
 
 /// A Protobuf codec that encodes any message, and decodes messages of one type.
 #[derive(Clone, Copy)]
-pub(crate) struct BoxCodec {
+pub struct BoxCodec {
     decode: fn(&mut DecodeBuf<'_>) -> Result<Option<Incoming>, Status>,
 }
 

@@ -4,24 +4,27 @@
 use raftline_coordinators::transactions::types::TransactionError;
 use raftline_proto::api::{self, Error, ErrorCode};
 use raftline_proto::batch::BatchError;
-use raftline_proto::ids::NodeId;
+use raftline_proto::ids::{GroupId, NodeId};
 use raftline_services::admission::logins::LoginError;
 use raftline_services::admission::permissions::Denial;
+use raftline_services::broker::Broker;
 use raftline_services::cluster::{Reason, Refused, TopicError};
-use raftline_services::partitions::ReadOnlyTopic;
+use raftline_services::partitions::{NotHosted, ReadOnlyTopic};
 use raftline_services::request::RequestContext;
+use raftline_shard::image::TopicImage;
 use raftline_shard::types::{ControllerError, DisplayName, FetchError, ProduceError};
 use std::fmt;
+use std::sync::Arc;
 
 /// Starts the last sentence of an error after which a change may have taken effect. The Rust client states that in
 /// its own words, so it cuts the message at this text.
-pub(crate) const OUTCOME_UNKNOWN: &str = raftline_proto::released_texts::OUTCOME_UNKNOWN;
+pub const OUTCOME_UNKNOWN: &str = raftline_proto::released_texts::OUTCOME_UNKNOWN;
 
 /// A topic name and partition index from a request. Displays as `topic/partition`.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct PartitionName<'a> {
-    pub(crate) topic: &'a str,
-    pub(crate) partition: u32,
+pub struct PartitionName<'a> {
+    pub topic: &'a str,
+    pub partition: u32,
 }
 
 impl fmt::Display for PartitionName<'_> {
@@ -31,19 +34,19 @@ impl fmt::Display for PartitionName<'_> {
 }
 
 /// Escapes and shortens a name from a client, for use in a message.
-pub(crate) fn display_name(name: &str) -> String {
+pub fn display_name(name: &str) -> String {
     DisplayName(name).to_string()
 }
 
 /// A reply message that has an `error` field.
-pub(crate) trait ErrorReply {
+pub trait ErrorReply {
     fn refused(error: Error) -> Self;
     fn is_refusal(&self) -> bool;
 }
 
 /// A marker on a response whose gRPC status is OK, but whose reply message has its `error` field set.
 #[derive(Clone)]
-pub(crate) struct HasError;
+pub struct HasError;
 
 macro_rules! refusable {
     ($($reply:ident)+) => {
@@ -69,17 +72,17 @@ refusable!(ListOffsetReply InitProducerReply CreateTopicReply DescribeTopicReply
 refusable!(ProduceAtReply);
 
 /// Converts an ACL denial to the value for a reply's `error` field.
-pub(crate) fn not_authorized(Denial(why): Denial) -> Error {
+pub fn not_authorized(Denial(why): Denial) -> Error {
     error(ErrorCode::NotAuthorized, why)
 }
 
 /// Converts an ACL denial to a gRPC status, which fails the whole call.
-pub(crate) fn denial_status(Denial(why): Denial) -> tonic::Status {
+pub fn denial_status(Denial(why): Denial) -> tonic::Status {
     tonic::Status::permission_denied(why)
 }
 
 /// Converts a failed login to a gRPC status, which fails the whole call.
-pub(crate) fn login_status(found: LoginError) -> tonic::Status {
+pub fn login_status(found: LoginError) -> tonic::Status {
     match found {
         LoginError::WrongPassword | LoginError::Refused(_) => {
             tonic::Status::unauthenticated(found.to_string())
@@ -90,18 +93,18 @@ pub(crate) fn login_status(found: LoginError) -> tonic::Status {
 
 /// Returns the error that ends a stream whose login has expired. The request had no effect, and clients retry after a
 /// new login.
-pub(crate) fn login_expired() -> Error {
+pub fn login_expired() -> Error {
     error(
         ErrorCode::Busy,
         format!("{LOGIN_EXPIRED}. The code BUSY only tells clients to retry"),
     )
 }
 
-pub(crate) const LOGIN_EXPIRED: &str = "this stream's login has expired, so the request was not processed. \
+pub const LOGIN_EXPIRED: &str = "this stream's login has expired, so the request was not processed. \
     Log in again, and retry on a new stream";
 
 /// Builds an error that has only a code and a message.
-pub(crate) fn error(code: ErrorCode, message: impl Into<String>) -> Error {
+pub fn error(code: ErrorCode, message: impl Into<String>) -> Error {
     Error {
         code: code.into(),
         message: message.into(),
@@ -109,13 +112,13 @@ pub(crate) fn error(code: ErrorCode, message: impl Into<String>) -> Error {
     }
 }
 
-pub(crate) fn unknown_topic(name: &str) -> Error {
+pub fn unknown_topic(name: &str) -> Error {
     controller_error(ControllerError::UnknownTopic {
         name: name.to_owned(),
     })
 }
 
-pub(crate) fn no_topic(name: &str, why: TopicError) -> Error {
+pub fn no_topic(name: &str, why: TopicError) -> Error {
     match why {
         TopicError::Unknown => unknown_topic(name),
         TopicError::MetadataStale => error(
@@ -137,7 +140,7 @@ pub(crate) fn no_topic(name: &str, why: TopicError) -> Error {
     }
 }
 
-pub(crate) fn internal_topic(name: &str, reason: &'static str) -> Error {
+pub fn internal_topic(name: &str, reason: &'static str) -> Error {
     controller_error(ControllerError::InternalTopic {
         name: name.to_owned(),
         reason,
@@ -145,14 +148,14 @@ pub(crate) fn internal_topic(name: &str, reason: &'static str) -> Error {
 }
 
 /// Builds the error for a write to an internal topic or a table. Both have the same error code.
-pub(crate) fn read_only(found: ReadOnlyTopic) -> Error {
+pub fn read_only(found: ReadOnlyTopic) -> Error {
     Error {
         message: found.to_string(),
         ..internal_topic("", "")
     }
 }
 
-pub(crate) fn unknown_partition(place: PartitionName<'_>, partitions: usize) -> Error {
+pub fn unknown_partition(place: PartitionName<'_>, partitions: usize) -> Error {
     error(
         ErrorCode::UnknownTopicOrPartition,
         format!(
@@ -163,7 +166,7 @@ pub(crate) fn unknown_partition(place: PartitionName<'_>, partitions: usize) -> 
     )
 }
 
-pub(crate) fn not_leader(what: impl fmt::Display, leader: Option<NodeId>) -> Error {
+pub fn not_leader(what: impl fmt::Display, leader: Option<NodeId>) -> Error {
     let message = match leader {
         Some(leader) => {
             format!(
@@ -180,11 +183,11 @@ pub(crate) fn not_leader(what: impl fmt::Display, leader: Option<NodeId>) -> Err
     }
 }
 
-pub(crate) fn busy() -> Error {
+pub fn busy() -> Error {
     controller_error(ControllerError::Busy)
 }
 
-pub(crate) fn stale_metadata() -> Error {
+pub fn stale_metadata() -> Error {
     error(
         ErrorCode::Busy,
         "the request was not processed, because the leader has not received current metadata since its \
@@ -192,7 +195,7 @@ pub(crate) fn stale_metadata() -> Error {
     )
 }
 
-pub(crate) fn stopping() -> Error {
+pub fn stopping() -> Error {
     error(
         ErrorCode::Stopping,
         "the broker is stopping and did not process the request: refresh the metadata and try the new leader",
@@ -201,7 +204,7 @@ pub(crate) fn stopping() -> Error {
 
 /// Returns the error for a request that the admission hook denied. A program that embeds the broker can install such a
 /// hook to vet requests.
-pub(crate) fn denied(context: &RequestContext) -> Error {
+pub fn denied(context: &RequestContext) -> Error {
     error(
         ErrorCode::NotAuthorized,
         format!(
@@ -212,14 +215,14 @@ pub(crate) fn denied(context: &RequestContext) -> Error {
     )
 }
 
-pub(crate) fn unexpected(found: &impl fmt::Debug) -> Error {
+pub fn unexpected(found: &impl fmt::Debug) -> Error {
     tracing::debug!(?found, "a request produced the wrong kind of result");
     let text = "internal error: the request produced the wrong kind of result. This is a bug in \
         Raftline. Please report it with `raftline debug bundle`";
     error(ErrorCode::StorageError, text.to_owned())
 }
 
-pub(crate) fn batch(place: PartitionName<'_>, found: &BatchError) -> Error {
+pub fn batch(place: PartitionName<'_>, found: &BatchError) -> Error {
     let code = match found {
         BatchError::Crc { .. } => ErrorCode::CorruptBatch,
         BatchError::TooLarge { .. } => ErrorCode::BatchTooLarge,
@@ -236,7 +239,7 @@ pub(crate) fn batch(place: PartitionName<'_>, found: &BatchError) -> Error {
     error(code, message)
 }
 
-pub(crate) fn produce(place: PartitionName<'_>, found: &ProduceError) -> Error {
+pub fn produce(place: PartitionName<'_>, found: &ProduceError) -> Error {
     match found {
         ProduceError::UnknownGroup => not_leader(place, None),
         ProduceError::NotLeader { leader, .. } => not_leader(place, *leader),
@@ -325,7 +328,7 @@ pub(crate) fn produce(place: PartitionName<'_>, found: &ProduceError) -> Error {
     }
 }
 
-pub(crate) fn fetch(place: PartitionName<'_>, found: &FetchError) -> Error {
+pub fn fetch(place: PartitionName<'_>, found: &FetchError) -> Error {
     match found {
         FetchError::UnknownGroup => not_leader(place, None),
         FetchError::NotLeader { leader, .. } => not_leader(place, *leader),
@@ -367,7 +370,7 @@ pub(crate) fn fetch(place: PartitionName<'_>, found: &FetchError) -> Error {
 }
 
 /// Converts a transaction coordinator's error for the transactional id `id`.
-pub(crate) fn transaction(id: &str, found: TransactionError) -> Error {
+pub fn transaction(id: &str, found: TransactionError) -> Error {
     let id = display_name(id);
     let message = match found {
         TransactionError::UnknownId => {
@@ -378,7 +381,7 @@ pub(crate) fn transaction(id: &str, found: TransactionError) -> Error {
     error(transaction_code(found), message)
 }
 
-pub(crate) const fn transaction_code(found: TransactionError) -> ErrorCode {
+pub const fn transaction_code(found: TransactionError) -> ErrorCode {
     match found {
         // A coordinator may have appended the request's record before it lost its leadership.
         TransactionError::Loading
@@ -394,8 +397,33 @@ pub(crate) const fn transaction_code(found: TransactionError) -> ErrorCode {
     }
 }
 
+/// Returns a topic, or the error for a request that names it.
+pub fn find_topic(broker: &Broker, name: &str) -> Result<Arc<TopicImage>, Error> {
+    broker.cluster.find(name).map_err(|why| no_topic(name, why))
+}
+
+/// Returns the Raft group of a partition, or an error if this broker has no replica of it.
+pub fn find_group(broker: &Broker, place: PartitionName<'_>) -> Result<GroupId, Error> {
+    find_topic(broker, place.topic).and_then(|topic| hosted_group(broker, &topic, place))
+}
+
+/// Returns the Raft group of a partition of `topic`, or an error if this broker has no replica of that partition.
+pub fn hosted_group(
+    broker: &Broker,
+    topic: &TopicImage,
+    place: PartitionName<'_>,
+) -> Result<GroupId, Error> {
+    match broker.partitions.find(topic, place.partition) {
+        Ok(record) => Ok(record.group),
+        Err(NotHosted::Unknown) => Err(unknown_partition(place, topic.partitions.len())),
+        Err(NotHosted::Elsewhere(record)) => {
+            Err(not_leader(place, record.replicas.first().copied()))
+        }
+    }
+}
+
 /// Converts a rejection by the controller or a group coordinator.
-pub(crate) fn rejection(found: Refused) -> Error {
+pub fn rejection(found: Refused) -> Error {
     let code = match found.reason {
         Reason::NotLeader => ErrorCode::NotCoordinator,
         Reason::OutcomeUnknown => ErrorCode::TimedOut,
@@ -421,28 +449,6 @@ pub(crate) fn rejection(found: Refused) -> Error {
         leader_node: found.leader.map(|node| node.0),
         ..error(code, found.text)
     }
-}
-
-/// Returns the gRPC code for a rejected controller command.
-pub(crate) fn rejection_code(refused: Refused) -> tonic::Code {
-    let retriable = [
-        ErrorCode::NotCoordinator,
-        ErrorCode::TimedOut,
-        ErrorCode::Busy,
-    ];
-
-    if retriable.contains(&rejection(refused).code()) {
-        tonic::Code::Unavailable
-    } else {
-        tonic::Code::InvalidArgument
-    }
-}
-
-/// Returns a status for a message that may quote another server at any length.
-pub(crate) fn bounded_status(code: tonic::Code, mut message: String) -> tonic::Status {
-    message.truncate(message.floor_char_boundary(crate::limits::STATUS_BYTES_MAX));
-
-    tonic::Status::new(code, message)
 }
 
 fn controller_error(found: ControllerError) -> Error {

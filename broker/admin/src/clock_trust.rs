@@ -1,12 +1,12 @@
 //! Lets an operator declare the broker's wall clock correct after the broker has suspected it of being wrong. That
 //! resumes time-based retention.
 
-use super::audit::{self, Outcome, changes};
-use super::local_node::LocalNode;
 use raftline_common::clock::Clock;
 use raftline_engine::threads::heartbeat::HeartbeatSender;
 use raftline_proto::ids::NodeId;
 use raftline_proto::time::Timestamp;
+use raftline_services::audit::{self, Outcome, changes};
+use raftline_services::local_node::LocalNode;
 
 /// The service behind the `TrustClock` request.
 pub struct ClockTrust {

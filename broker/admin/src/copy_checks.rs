@@ -4,9 +4,6 @@
 //! replica goes offline and repairs itself from the replicas that are about to be deleted, and is then scrubbed again.
 //! The reassignment continues once every remaining broker that is up reports an intact log.
 
-use super::forward::Forwarder;
-use super::inquiry::{Inquiry, InquiryError};
-use super::local_node::LocalNode;
 use futures_util::FutureExt as _;
 use parking_lot::Mutex;
 use raftline_engine::threads::handle::Shards;
@@ -15,6 +12,9 @@ use raftline_identity::Identity;
 use raftline_proto::ids::{GroupId, NodeId};
 use raftline_proto::metadata::PartitionRecord;
 use raftline_raft::types::Role;
+use raftline_services::forward::Forwarder;
+use raftline_services::inquiry::{Inquiry, InquiryError};
+use raftline_services::local_node::LocalNode;
 use raftline_shard::types::{CopyCheck, Event};
 use raftline_storage::{RealDisk, Scrub, Suspect, logs_dir};
 use serde::{Deserialize, Serialize};
@@ -139,7 +139,7 @@ impl CopyChecks {
         };
 
         self.forwarder
-            .inquire(node, &inquiry)
+            .inquire(node, inquiry.clone())
             .await
             .map(|(state, _)| state)
     }

@@ -1,10 +1,6 @@
 //! Checks whether a broker with a lost disk can be removed. The controller only counts replicas; only the partition
 //! leaders know whether the other replicas hold every acknowledged record (docs/decisions/0020).
 
-use super::cluster::Cluster;
-use super::forward::Forwarder;
-use super::local_node::LocalNode;
-use super::replicas::ReplicaQueries;
 use raftline_common::clock::Clock;
 use raftline_engine::threads::controller::Refused;
 use raftline_engine::view::NodeView;
@@ -12,6 +8,10 @@ use raftline_executor::readmission::Survey;
 use raftline_identity::Identity;
 use raftline_proto::ids::{Incarnation, Index, NodeId};
 use raftline_proto::time::Monotonic;
+use raftline_services::cluster::Cluster;
+use raftline_services::forward::Forwarder;
+use raftline_services::local_node::LocalNode;
+use raftline_services::replicas::ReplicaQueries;
 use raftline_shard::controller::rebuilds::why_irreplaceable;
 use raftline_shard::types::{ControllerCommand, ControllerError, Removal};
 use std::sync::Arc;

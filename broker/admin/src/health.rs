@@ -1,22 +1,13 @@
 //! Decides whether this broker is live, ready and safe to stop. The HTTP API, the gRPC health service and `raftline
 //! cluster health` all report these results.
 
-pub use super::machines::monitor::MachineProblem;
 pub use raftline_engine::view::TROUBLE_KEPT;
+pub use raftline_services::machines::monitor::MachineProblem;
 
-use super::audit::AuditLog;
-use super::balancer::{BalancerService, BalancerWarning};
-use super::broker_liveness::BrokerLiveness;
-use super::connection_slots::ListenerSlots;
-use super::links::Links;
-use super::links::warnings::{self, LinkWarning};
-use super::local_node::LocalNode;
-use super::machines::monitor::MachineMonitor;
-use super::replicas::{ReplicaQueries, ReplicaReport};
-use super::tables::Tables;
-use super::tiering::Tiering;
-use super::tiering::warnings::BucketWarning;
+use crate::balancer::{BalancerService, BalancerWarning};
 use crate::limits::MACHINE_CHECK_INTERVAL;
+use crate::links::Links;
+use crate::links::warnings::{self, LinkWarning};
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use raftline_common::clock::Clock;
@@ -27,6 +18,15 @@ use raftline_identity::Identity;
 use raftline_machines::runtime::LoadProgress;
 use raftline_proto::ids::{GroupId, NodeId, Offset};
 use raftline_proto::metadata::PartitionRecord;
+use raftline_services::audit::AuditLog;
+use raftline_services::broker::Broker;
+use raftline_services::broker_liveness::BrokerLiveness;
+use raftline_services::connection_slots::ListenerSlots;
+use raftline_services::machines::monitor::MachineMonitor;
+use raftline_services::replicas::{ReplicaQueries, ReplicaReport};
+use raftline_services::tables::Tables;
+use raftline_services::tiering::Tiering;
+use raftline_services::tiering::warnings::BucketWarning;
 use raftline_shard::controller::internal_topics::AUDIT;
 use raftline_shard::limits::ACCESS_LEVEL;
 use std::collections::{BTreeMap, BTreeSet};
@@ -70,33 +70,25 @@ pub struct Health {
 
 impl Health {
     pub(crate) fn new(
-        node: &LocalNode,
-        (security, audit): (&Arc<Security>, &Arc<AuditLog>),
-        (liveness, replicas): (&Arc<BrokerLiveness>, &Arc<ReplicaQueries>),
+        broker: &Broker,
         balancer: &Arc<BalancerService>,
-        (tables, machines, links, tiering): (
-            &Arc<Tables>,
-            &Arc<MachineMonitor>,
-            &Arc<Links>,
-            &Arc<Tiering>,
-        ),
-        slots: ListenerSlots,
+        links: &Arc<Links>,
         stopping: CancellationToken,
     ) -> Self {
         Self {
-            identity: Arc::clone(&node.identity),
-            view: Arc::clone(&node.view),
-            clock: node.clock,
-            security: Arc::clone(security),
-            audit: Arc::clone(audit),
-            liveness: Arc::clone(liveness),
-            replicas: Arc::clone(replicas),
-            tables: Arc::clone(tables),
-            machines: Arc::clone(machines),
+            identity: Arc::clone(&broker.identity),
+            view: Arc::clone(&broker.view),
+            clock: broker.clock,
+            security: Arc::clone(&broker.security),
+            audit: Arc::clone(&broker.audit),
+            liveness: Arc::clone(&broker.liveness),
+            replicas: Arc::clone(&broker.replicas),
+            tables: Arc::clone(&broker.tables),
+            machines: Arc::clone(&broker.machines.threads.monitor),
             links: Arc::clone(links),
-            tiering: Arc::clone(tiering),
+            tiering: Arc::clone(&broker.tiering),
             balancer: Arc::clone(balancer),
-            slots,
+            slots: broker.slots.clone(),
             stopping,
             behind: Mutex::default(),
             starting: Mutex::default(),

@@ -1,36 +1,24 @@
-//! Sends and answers queries about brokers, replicas and records. The web console uses them, and so do the safety
+//! Answers queries about brokers, replicas and records. The web console uses them, and so do the safety
 //! checks that run before replicas are deleted.
 //!
 //! `overview` summarises all brokers, [`excerpts`] reads records, and [`answer_cache`] caches answers for the console's
 //! pages. [`history`] and [`usage`] measure the broker and its topics, and [`writes`] runs the console's writes.
 
 pub mod answer_cache;
-mod documents;
 pub mod excerpts;
 pub mod history;
 pub(crate) mod overview;
 pub mod usage;
 pub mod writes;
 
-pub use documents::{BrokerConfig, BrokerHistory, HistorySample, ReplicaLogState};
-
-use super::backups::Backups;
-use super::balancer::BalancerService;
-use super::broker_liveness::BrokerLiveness;
-use super::copy_checks::CopyChecks;
-use super::forward::Forwarder;
-use super::health::Health;
-use super::inquiry::{Inquiry, InquiryError, decoded, json_text};
-use super::links::Links;
-use super::local_node::LocalNode;
-use super::partitions::Partitions;
-use super::recovery_checks::RecoveryCheck;
-use super::tables::Tables;
-use super::tiering::Tiering;
-use super::transactions::TransactionCoordinators;
-use crate::limits::ROWS_MAX;
+use crate::backups::Backups;
+use crate::balancer::BalancerService;
+use crate::copy_checks::CopyChecks;
+use crate::health::Health;
+use crate::links::Links;
+use crate::recovery_checks::RecoveryCheck;
+use crate::released;
 use bytes::Bytes;
-use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use raftline_common::clock::Clock;
 use raftline_config::Values;
@@ -40,13 +28,20 @@ use raftline_executor::payload::OutReply;
 use raftline_identity::Identity;
 use raftline_proto::ids::{GroupId, NodeId, PartitionIndex};
 use raftline_proto::transactions::Isolation;
+use raftline_services::broker::Broker;
+use raftline_services::broker_liveness::BrokerLiveness;
+use raftline_services::forward::Forwarder;
+use raftline_services::inquiry::documents::{BrokerConfig, ReplicaLogState};
+use raftline_services::inquiry::{Inquiry, json_text};
+use raftline_services::limits::ROWS_MAX;
+use raftline_services::local_node::LocalNode;
+use raftline_services::partitions::Partitions;
+use raftline_services::tiering::Tiering;
+use raftline_services::transactions::TransactionCoordinators;
 use raftline_shard::types::{Event, OffsetQuery};
-use serde::de::DeserializeOwned;
-use std::collections::BTreeMap;
 use std::sync::Arc;
-use tokio::task::JoinSet;
 
-/// The service that answers queries about this broker's state, and sends such queries to any broker.
+/// The service that answers queries about this broker's state.
 pub struct Inspection {
     identity: Arc<Identity>,
     view: Arc<NodeView>,
@@ -73,18 +68,23 @@ pub struct Inspection {
 
 impl Inspection {
     pub(crate) fn new(
-        (node, settings): (&LocalNode, &Values),
-        forwarder: &Arc<Forwarder>,
-        (partitions, transactions): (&Arc<Partitions>, &Arc<TransactionCoordinators>),
-        liveness: &Arc<BrokerLiveness>,
+        node: &LocalNode,
+        broker: &Broker,
         health: &Arc<Health>,
-        (copy_checks, recovery, balancer): (
-            &Arc<CopyChecks>,
-            &Arc<RecoveryCheck>,
-            &Arc<BalancerService>,
-        ),
-        (tables, links, tiering, backups): (&Tables, &Arc<Links>, &Arc<Tiering>, &Arc<Backups>),
+        (copy_checks, recovery): (&Arc<CopyChecks>, &Arc<RecoveryCheck>),
+        (backups, balancer, links): (&Arc<Backups>, &Arc<BalancerService>, &Arc<Links>),
     ) -> Self {
+        let Broker {
+            forwarder,
+            liveness,
+            partitions,
+            settings,
+            tables,
+            tiering,
+            transactions,
+            ..
+        } = broker;
+
         Self {
             identity: Arc::clone(&node.identity),
             view: Arc::clone(&node.view),
@@ -112,48 +112,6 @@ impl Inspection {
             survey: <_>::default(),
             history: <_>::default(),
         }
-    }
-
-    /// Sends a query to any broker, including this one. Returns the answer with any record batches.
-    pub async fn inquire<T: DeserializeOwned>(
-        self: &Arc<Self>,
-        node: NodeId,
-        inquiry: Inquiry,
-    ) -> Result<(T, Vec<Bytes>), InquiryError> {
-        if node != self.identity.node() {
-            return self.forwarder.inquire(node, &inquiry).await;
-        }
-
-        let timeout = inquiry.timeout();
-        decoded(timeout, Box::pin(self.answer_inquiry(inquiry).map(Ok))).await
-    }
-
-    /// Sends a query to several brokers concurrently.
-    pub async fn inquire_all<T: DeserializeOwned + Send + 'static>(
-        self: &Arc<Self>,
-        nodes: impl IntoIterator<Item = NodeId>,
-        inquiry: &Inquiry,
-    ) -> BTreeMap<NodeId, Result<T, InquiryError>> {
-        let mut asked = JoinSet::new();
-        let mut answers = BTreeMap::new();
-        for node in nodes {
-            let inspection = Arc::clone(self);
-            let inquiry = inquiry.clone();
-            asked.spawn(async move {
-                (
-                    node,
-                    inspection
-                        .inquire(node, inquiry)
-                        .await
-                        .map(|(answer, _)| answer),
-                )
-            });
-        }
-
-        while let Some(answer) = asked.join_next().await {
-            answers.extend(answer);
-        }
-        answers
     }
 
     /// Answers a query about this broker. Returns JSON and any record batches.
@@ -220,7 +178,10 @@ impl Inspection {
                 Inquiry::Survey(question) => {
                     (json_text(&self.tiering.answer(*question).await), Vec::new())
                 }
-                Inquiry::Balancer(inquiry) => (self.balancer.answer(inquiry).await, Vec::new()),
+                Inquiry::Balancer(inquiry) => (
+                    released::answer_balancer(&self.balancer, inquiry).await,
+                    Vec::new(),
+                ),
                 Inquiry::Writable(groups) => {
                     (json_text(&self.own_writable(groups).await), Vec::new())
                 }

@@ -1,14 +1,13 @@
 //! The operations and the progress of cluster links, for the APIs. `raftline-links` installs the implementation.
-//!
-//! The caller checks permissions: `describe` on the cluster to list and describe, and `alter` for the other operations.
 
 pub mod report;
 pub mod status;
 pub mod warnings;
 
-use crate::cluster::Refused;
+use crate::OperationError;
 use futures_util::future::BoxFuture;
 use raftline_proto::link_api as api;
+use raftline_services::cluster::Refused;
 use report::{BrokerLinks, LinkReports};
 use status::LinkProgress;
 use std::sync::{Arc, OnceLock, Weak};
@@ -42,10 +41,26 @@ impl From<Refused> for LinkError {
     }
 }
 
+impl From<LinkError> for OperationError {
+    fn from(error: LinkError) -> Self {
+        let message = error.to_string();
+
+        match error {
+            LinkError::NotFound(_) => Self::NotFound(message),
+            LinkError::Exists(_) => Self::Exists(message),
+            LinkError::Source(_) => Self::External(message),
+            LinkError::Unavailable(_) => Self::Unavailable(message),
+            LinkError::Refused(refused) if refused.is_retriable() => Self::Unavailable(message),
+            LinkError::Invalid(_) | LinkError::Refused(_) => Self::Invalid(message),
+            LinkError::Unsupported => Self::Disabled(message),
+        }
+    }
+}
+
 /// The future of an operation.
 pub type LinkFuture<'a, T> = BoxFuture<'a, Result<T, LinkError>>;
 
-/// The implementation of the methods of [`Links`].
+/// The implementation of the methods of `links.proto`.
 pub trait LinkOperations: Send + Sync {
     fn check(&self, request: api::CheckLinkRequest) -> LinkFuture<'_, api::CheckLinkResponse>;
     fn create(&self, request: api::CreateLinkRequest) -> LinkFuture<'_, api::CreateLinkResponse>;
@@ -88,103 +103,7 @@ impl Links {
         }
     }
 
-    /// Reports the problems that a link would have.
-    pub async fn check(
-        &self,
-        request: api::CheckLinkRequest,
-    ) -> Result<api::CheckLinkResponse, LinkError> {
-        self.operations()?.check(request).await
-    }
-
-    /// Creates a link.
-    pub async fn create(
-        &self,
-        request: api::CreateLinkRequest,
-    ) -> Result<api::CreateLinkResponse, LinkError> {
-        self.operations()?.create(request).await
-    }
-
-    /// Replaces a link's settings.
-    pub async fn update(
-        &self,
-        request: api::UpdateLinkRequest,
-    ) -> Result<api::UpdateLinkResponse, LinkError> {
-        self.operations()?.update(request).await
-    }
-
-    /// Lists the links with their lag.
-    pub async fn list(
-        &self,
-        request: api::ListLinksRequest,
-    ) -> Result<api::ListLinksResponse, LinkError> {
-        self.operations()?.list(request).await
-    }
-
-    /// Returns a link's progress and problems.
-    pub async fn describe(
-        &self,
-        request: api::DescribeLinkRequest,
-    ) -> Result<api::DescribeLinkResponse, LinkError> {
-        self.operations()?.describe(request).await
-    }
-
-    /// Pauses a link.
-    pub async fn pause(
-        &self,
-        request: api::PauseLinkRequest,
-    ) -> Result<api::PauseLinkResponse, LinkError> {
-        self.operations()?.pause(request).await
-    }
-
-    /// Resumes a link and its stopped partitions.
-    pub async fn resume(
-        &self,
-        request: api::ResumeLinkRequest,
-    ) -> Result<api::ResumeLinkResponse, LinkError> {
-        self.operations()?.resume(request).await
-    }
-
-    /// Compares a part of one partition with the source.
-    pub async fn verify(
-        &self,
-        request: api::VerifyLinkRequest,
-    ) -> Result<api::VerifyLinkResponse, LinkError> {
-        self.operations()?.verify(request).await
-    }
-
-    /// Begins a promotion, or reports its blockers or progress.
-    pub async fn promote(
-        &self,
-        request: api::CutoverRequest,
-    ) -> Result<api::CutoverResponse, LinkError> {
-        self.operations()?.promote(request).await
-    }
-
-    /// Begins a failover, or reports its progress.
-    pub async fn failover(
-        &self,
-        request: api::CutoverRequest,
-    ) -> Result<api::CutoverResponse, LinkError> {
-        self.operations()?.failover(request).await
-    }
-
-    /// Links this cluster's topics to the cluster that was promoted from them.
-    pub async fn reverse(
-        &self,
-        request: api::ReverseLinkRequest,
-    ) -> Result<api::ReverseLinkResponse, LinkError> {
-        self.operations()?.reverse(request).await
-    }
-
-    /// Deletes a link.
-    pub async fn delete(
-        &self,
-        request: api::DeleteLinkRequest,
-    ) -> Result<api::DeleteLinkResponse, LinkError> {
-        self.operations()?.delete(request).await
-    }
-
-    fn operations(&self) -> Result<Arc<dyn LinkOperations>, LinkError> {
+    pub(crate) fn operations(&self) -> Result<Arc<dyn LinkOperations>, LinkError> {
         let installed = self.operations.get().ok_or(LinkError::Unsupported)?;
 
         installed

@@ -17,31 +17,18 @@ mod topics;
 mod traffic_shares;
 mod transactions;
 
-use super::admission::Admission;
-use super::applications::Applications;
-use super::audit::AuditLog;
-use super::balancer::BalancerService;
-use super::broker_liveness::BrokerLiveness;
-use super::budgets::Budgets;
-use super::connection_slots::ListenerSlots;
-use super::groups::GroupCoordinators;
-use super::health::Health;
-use super::links::Links;
-use super::local_node::LocalNode;
-use super::partitions::Partitions;
-use super::replicas::ReplicaQueries;
-use super::request::Work;
-use super::shares::ShareGroups;
-use super::tables::Tables;
-use super::tiering::Tiering;
-use super::transactions::TransactionCoordinators;
+use crate::balancer::BalancerService;
+use crate::health::Health;
+use crate::links::Links;
 use raftline_common::clock::Clock;
-use raftline_config::security::Security;
 use raftline_engine::telemetry::counters::DistributionSnapshot;
 use raftline_engine::threads::handle::Shards;
 use raftline_engine::view::NodeView;
 use raftline_identity::Identity;
 use raftline_peer::Peers;
+use raftline_services::broker::Broker;
+use raftline_services::local_node::LocalNode;
+use raftline_services::request::Work;
 use std::sync::{Arc, OnceLock};
 use traffic_shares::TrafficShares;
 
@@ -53,7 +40,10 @@ pub struct Metrics {
     peers: Peers,
     clock: Clock,
     reserve_bytes: u64,
-    sources: MetricSources,
+    broker: Arc<Broker>,
+    balancer: Arc<BalancerService>,
+    health: Arc<Health>,
+    links: Arc<Links>,
     shares: parking_lot::Mutex<TrafficShares>,
     /// The start time of the process, in seconds since 1970.
     began: OnceLock<f64>,
@@ -61,29 +51,13 @@ pub struct Metrics {
     series_max: usize,
 }
 
-/// The services that a scrape reads from.
-pub(crate) struct MetricSources {
-    pub(crate) admission: Arc<Admission>,
-    pub(crate) applications: Arc<Applications>,
-    pub(crate) audit: Arc<AuditLog>,
-    pub(crate) balancer: Arc<BalancerService>,
-    pub(crate) budgets: Arc<Budgets>,
-    pub(crate) groups: Arc<GroupCoordinators>,
-    pub(crate) health: Arc<Health>,
-    pub(crate) links: Arc<Links>,
-    pub(crate) liveness: Arc<BrokerLiveness>,
-    pub(crate) partitions: Arc<Partitions>,
-    pub(crate) replicas: Arc<ReplicaQueries>,
-    pub(crate) security: Arc<Security>,
-    pub(crate) slots: ListenerSlots,
-    pub(crate) shares: Arc<ShareGroups>,
-    pub(crate) tables: Arc<Tables>,
-    pub(crate) tiering: Arc<Tiering>,
-    pub(crate) transactions: Arc<TransactionCoordinators>,
-}
-
 impl Metrics {
-    pub(crate) fn new(node: &LocalNode, sources: MetricSources, series_max: usize) -> Self {
+    pub(crate) fn new(
+        node: &LocalNode,
+        broker: &Arc<Broker>,
+        (balancer, health, links): (&Arc<BalancerService>, &Arc<Health>, &Arc<Links>),
+        series_max: usize,
+    ) -> Self {
         Self {
             identity: Arc::clone(&node.identity),
             view: Arc::clone(&node.view),
@@ -91,7 +65,10 @@ impl Metrics {
             peers: node.peers.clone(),
             clock: node.clock,
             reserve_bytes: node.reserve_bytes,
-            sources,
+            broker: Arc::clone(broker),
+            balancer: Arc::clone(balancer),
+            health: Arc::clone(health),
+            links: Arc::clone(links),
             shares: <_>::default(),
             began: OnceLock::new(),
             series_max,

@@ -3,17 +3,17 @@
 //! The operator's CLI chooses the surviving replica among the brokers that it can reach. The controller may reach more
 //! brokers. It rejects the recovery if the partition still works, or if a more complete replica would be deleted.
 
-use super::audit::{self, changes};
-use super::cluster::Cluster;
-use super::forward::Forwarder;
-use super::inquiry::{Inquiry, InquiryError};
-use super::local_node::LocalNode;
-use super::replicas::{ReplicaQueries, ReplicaReport};
 use raftline_engine::threads::controller::Refused;
 use raftline_engine::view::NodeView;
 use raftline_identity::Identity;
 use raftline_proto::ids::{GroupId, NodeId, PartitionIndex};
 use raftline_raft::types::Role;
+use raftline_services::audit::{self, changes};
+use raftline_services::cluster::Cluster;
+use raftline_services::forward::Forwarder;
+use raftline_services::inquiry::{Inquiry, InquiryError};
+use raftline_services::local_node::LocalNode;
+use raftline_services::replicas::{ReplicaQueries, ReplicaReport};
 use raftline_shard::types::{ControllerCommand, ControllerError};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -119,7 +119,7 @@ impl RecoveryCheck {
         } else {
             match self
                 .forwarder
-                .inquire::<Option<String>>(controller, &inquiry)
+                .inquire::<Option<String>>(controller, inquiry.clone())
                 .await
             {
                 Ok((objection, _)) => objection,
@@ -159,7 +159,7 @@ impl RecoveryCheck {
             } else if self.view.is_alive(node) {
                 let answer = self
                     .forwarder
-                    .inquire(node, &Inquiry::Copy(record.group.0))
+                    .inquire(node, Inquiry::Copy(record.group.0))
                     .await;
 
                 copies.insert(

@@ -12,23 +12,25 @@ mod partition_copy;
 mod plan;
 mod supervisor;
 
-use crate::backups::{BackupError, check_not_excluded};
-use crate::batches::BatchValidator;
-use crate::cluster::{Cluster, Reason, Refused};
-use crate::groups::router::GroupRouter;
-use crate::inquiry::Inquiry;
-use crate::inspection::Inspection;
-use crate::partitions::Partitions;
-use crate::shares::ShareGroups;
-use crate::tables::Tables;
-use crate::tiering::restore_progress::RestoreStatus;
-use crate::tiering::{BudgetedChunks, Tiering};
+use crate::OperationError;
+use crate::backups::check_not_excluded;
 use limits::ERRORS_MAX;
 use raftline_common::clock::Clock;
 use raftline_engine::view::NodeView;
 use raftline_proto::backup_api as api;
 use raftline_proto::ids::{NodeId, TopicId};
 use raftline_proto::links::TopicRestore;
+use raftline_services::batches::BatchValidator;
+use raftline_services::broker::Broker;
+use raftline_services::cluster::Cluster;
+use raftline_services::forward::Forwarder;
+use raftline_services::groups::router::GroupRouter;
+use raftline_services::inquiry::Inquiry;
+use raftline_services::partitions::Partitions;
+use raftline_services::shares::ShareGroups;
+use raftline_services::tables::Tables;
+use raftline_services::tiering::restore_progress::RestoreStatus;
+use raftline_services::tiering::{BudgetedChunks, Tiering};
 use raftline_shard::image::MetadataImage;
 use raftline_shard::types::{ControllerCommand, DisplayName, LinkAction, LinkCommand};
 use raftline_tiering::backup::{self, Backup, BackupId};
@@ -36,22 +38,38 @@ use raftline_tiering::bucket::Bucket;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// The service for `raftline topic restore`. The caller checks permissions, which `backups.proto` documents.
+/// The service for `raftline topic restore`.
 pub struct TopicRestores {
-    pub(crate) node: NodeId,
-    pub(crate) view: Arc<NodeView>,
-    pub(crate) clock: Clock,
-    pub(crate) batches: Arc<BatchValidator>,
-    pub(crate) cluster: Arc<Cluster>,
-    pub(crate) group_router: GroupRouter,
-    pub(crate) inspection: Arc<Inspection>,
-    pub(crate) partitions: Arc<Partitions>,
-    pub(crate) shares: Arc<ShareGroups>,
-    pub(crate) tables: Arc<Tables>,
-    pub(crate) tiering: Arc<Tiering>,
+    node: NodeId,
+    view: Arc<NodeView>,
+    clock: Clock,
+    batches: Arc<BatchValidator>,
+    cluster: Arc<Cluster>,
+    group_router: Arc<GroupRouter>,
+    forwarder: Arc<Forwarder>,
+    partitions: Arc<Partitions>,
+    shares: Arc<ShareGroups>,
+    tables: Arc<Tables>,
+    tiering: Arc<Tiering>,
 }
 
 impl TopicRestores {
+    pub(crate) fn new(broker: &Broker) -> Self {
+        Self {
+            node: broker.identity.node(),
+            view: Arc::clone(&broker.view),
+            clock: broker.clock,
+            batches: Arc::clone(&broker.batches),
+            cluster: Arc::clone(&broker.cluster),
+            group_router: Arc::clone(&broker.group_router),
+            forwarder: Arc::clone(&broker.forwarder),
+            partitions: Arc::clone(&broker.partitions),
+            shares: Arc::clone(&broker.shares),
+            tables: Arc::clone(&broker.tables),
+            tiering: Arc::clone(&broker.tiering),
+        }
+    }
+
     /// Begins a restore. Repeating the request succeeds while that restore runs.
     ///
     /// # Errors
@@ -59,7 +77,7 @@ impl TopicRestores {
     pub async fn restore(
         &self,
         request: api::RestoreTopicRequest,
-    ) -> Result<api::RestoreTopicResponse, BackupError> {
+    ) -> Result<api::RestoreTopicResponse, OperationError> {
         check_not_excluded(&self.view, self.node)?;
         let image = self.confirmed_image().await?;
         let plan = Box::pin(self.plan(&image, &request)).await?;
@@ -70,7 +88,7 @@ impl TopicRestores {
                 return Ok(plan.response);
             }
             let earlier = plan.earlier_topic.map(|hint| format!(". Note that {hint}"));
-            return Err(BackupError::Exists(format!(
+            return Err(OperationError::Exists(format!(
                 "topic {name} exists, and a restore never overwrites a topic. Choose another name with --as{}",
                 earlier.unwrap_or_default()
             )));
@@ -98,13 +116,13 @@ impl TopicRestores {
     pub async fn describe(
         &self,
         request: api::DescribeTopicRestoreRequest,
-    ) -> Result<api::DescribeTopicRestoreResponse, BackupError> {
+    ) -> Result<api::DescribeTopicRestoreResponse, OperationError> {
         check_not_excluded(&self.view, self.node)?;
         let image = self.confirmed_image().await?;
         let topic = image.topics.named(&request.topic);
         let restore = topic.and_then(|topic| topic.link.as_ref()?.restore.as_ref());
         let Some((topic, restore)) = topic.zip(restore) else {
-            return Err(BackupError::NotFound(format!(
+            return Err(OperationError::NotFound(format!(
                 "topic {} was deleted, or is not a restored topic",
                 DisplayName(&request.topic)
             )));
@@ -145,7 +163,7 @@ impl TopicRestores {
         let nodes: Vec<_> = self.view.image().brokers.keys().copied().collect();
         let inquiry = Inquiry::Restore(topic.to_string());
         let answers = self
-            .inspection
+            .forwarder
             .inquire_all::<Vec<RestoreStatus>>(nodes, &inquiry)
             .await;
 
@@ -157,7 +175,7 @@ impl TopicRestores {
             .collect()
     }
 
-    async fn load_backup(&self, restore: &TopicRestore) -> Result<Backup, BackupError> {
+    async fn load_backup(&self, restore: &TopicRestore) -> Result<Backup, OperationError> {
         let bucket = self.bucket()?;
         let backups = backup::list_backups(bucket, restore.cluster).await?;
         let listed = plan::find_backup(&backups, &restore.backup)?;
@@ -168,8 +186,8 @@ impl TopicRestores {
     /// Runs work that may decompress batches on the validation threads.
     async fn on_pool<T: Send + 'static>(
         &self,
-        work: impl FnOnce() -> Result<T, BackupError> + Send + 'static,
-    ) -> Result<T, BackupError> {
+        work: impl FnOnce() -> Result<T, OperationError> + Send + 'static,
+    ) -> Result<T, OperationError> {
         let outcome = self
             .batches
             .run_on_pool(&Arc::from("topic-restore"), work)
@@ -177,27 +195,27 @@ impl TopicRestores {
         outcome.ok_or_else(|| unavailable("the check of a batch was interrupted"))?
     }
 
-    async fn confirmed_image(&self) -> Result<Arc<MetadataImage>, BackupError> {
+    async fn confirmed_image(&self) -> Result<Arc<MetadataImage>, OperationError> {
         let image = self.cluster.confirmed_image(None).await?;
         image.ok_or_else(|| unavailable("this broker's metadata is not current: try again"))
     }
 
-    fn bucket(&self) -> Result<&Arc<dyn Bucket>, BackupError> {
+    fn bucket(&self) -> Result<&Arc<dyn Bucket>, OperationError> {
         self.tiering.bucket().ok_or_else(|| self.no_bucket())
     }
 
     /// Fails unless this broker's bucket has the cluster's marker now.
-    async fn verify_bucket(&self) -> Result<(), BackupError> {
+    async fn verify_bucket(&self) -> Result<(), OperationError> {
         let guard = self.tiering.guard().ok_or_else(|| self.no_bucket())?;
         Ok(guard.verify().await?)
     }
 
-    fn chunks(&self) -> Result<BudgetedChunks, BackupError> {
+    fn chunks(&self) -> Result<BudgetedChunks, OperationError> {
         self.tiering.chunks().ok_or_else(|| self.no_bucket())
     }
 
-    fn no_bucket(&self) -> BackupError {
-        BackupError::Disabled(format!(
+    fn no_bucket(&self) -> OperationError {
+        OperationError::Disabled(format!(
             "broker {} has no bucket: start every broker with --bucket URL",
             self.node
         ))
@@ -216,22 +234,10 @@ pub(crate) fn needed_backups(image: &MetadataImage) -> BTreeSet<BackupId> {
         .collect()
 }
 
-impl From<Refused> for BackupError {
-    fn from(refused: Refused) -> Self {
-        match refused.reason {
-            Reason::NotLeader | Reason::Busy | Reason::OutcomeUnknown => {
-                Self::Unavailable(refused.text)
-            }
-            Reason::TopicExists => Self::Exists(refused.text),
-            _ => Self::Invalid(refused.text),
-        }
-    }
+fn unavailable(cause: &str) -> OperationError {
+    OperationError::Unavailable(cause.to_owned())
 }
 
-fn unavailable(cause: &str) -> BackupError {
-    BackupError::Unavailable(cause.to_owned())
-}
-
-fn unreadable(cause: impl std::fmt::Display) -> BackupError {
-    BackupError::Bucket(format!("a batch of the backup cannot be restored: {cause}"))
+fn unreadable(cause: impl std::fmt::Display) -> OperationError {
+    OperationError::External(format!("a batch of the backup cannot be restored: {cause}"))
 }

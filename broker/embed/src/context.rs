@@ -5,6 +5,7 @@ use crate::limits::{RETRY_PAUSE_MAX, RETRY_PAUSE_MIN};
 use crate::node::NodeRuntime;
 use crate::session::Session;
 use parking_lot::Mutex;
+use raftline_admin::Admin;
 use raftline_proto::ids::TopicId;
 use raftline_proto::time::Monotonic;
 use raftline_services::broker::Broker;
@@ -15,6 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub(crate) struct NodeContext {
+    pub admin: Arc<Admin>,
     pub broker: Arc<Broker>,
     /// The runtime outlives the broker, because its timers would panic in a handle that is still in use.
     runtime: Arc<NodeRuntime>,
@@ -30,9 +32,10 @@ pub(crate) struct Retries<'a> {
 }
 
 impl NodeContext {
-    pub fn new(broker: Arc<Broker>, runtime: Arc<NodeRuntime>) -> Self {
+    pub fn new(admin: Arc<Admin>, runtime: Arc<NodeRuntime>) -> Self {
         Self {
-            broker,
+            broker: Arc::clone(&admin.broker),
+            admin,
             runtime,
             sessions: Mutex::default(),
         }

@@ -9,6 +9,8 @@ pub(crate) use runtime::NodeRuntime;
 
 use crate::context::NodeContext;
 use crate::limits::MACHINES_DROP_TIMEOUT;
+use raftline_admin::Admin;
+use raftline_admin::metrics::exposition::ExpositionFormat;
 use raftline_broker::config::Config;
 use raftline_broker::security::TlsMode;
 use raftline_broker::server::{Ready, serve_as_guest};
@@ -16,8 +18,6 @@ use raftline_broker::shutdown::Stop;
 use raftline_client::{Client, ClientConfig, TlsConfig};
 use raftline_proto::ids::NodeId;
 use raftline_services::applications::ApplicationFactories;
-use raftline_services::broker::Broker;
-use raftline_services::metrics::exposition::ExpositionFormat;
 use raftline_shard::topic_configs::machines::machine_of;
 use std::fmt;
 use std::sync::Arc;
@@ -80,13 +80,13 @@ impl Node {
             drop(task_runtime);
         });
 
-        let Ok((address, broker)) = registration.await else {
+        let Ok((address, admin)) = registration.await else {
             outcome.wait().await?;
             return Err(NodeError::unexpected_end());
         };
 
         Ok(Self {
-            context: Arc::new(NodeContext::new(broker, runtime)),
+            context: Arc::new(NodeContext::new(admin, runtime)),
             address,
             outcome,
             stop_guard,
@@ -148,19 +148,22 @@ impl Node {
     #[must_use]
     pub fn health(&self) -> Health {
         let broker = &self.context.broker;
-        let mut problems = broker.health.not_ready();
+        let mut problems = self.context.admin.health.not_ready();
         if broker.stop.is_cancelled() {
             problems.push("the node has stopped: `Node::stopped` returns the cause".to_owned());
         }
 
         let is_ready = problems.is_empty();
-        problems.extend(broker.health.machine_messages());
+        problems.extend(self.context.admin.health.machine_messages());
 
-        let mut warnings: Vec<String> = [broker.health.warnings(), broker.health.bucket_messages()]
-            .iter()
-            .flatten()
-            .map(|warning| flags::with_builder_calls(warning))
-            .collect();
+        let mut warnings: Vec<String> = [
+            self.context.admin.health.warnings(),
+            self.context.admin.health.bucket_messages(),
+        ]
+        .iter()
+        .flatten()
+        .map(|warning| flags::with_builder_calls(warning))
+        .collect();
         warnings.extend(self.single_replica_warnings());
 
         Health {
@@ -175,7 +178,7 @@ impl Node {
     pub async fn metrics(&self) -> String {
         let text = self
             .context
-            .broker
+            .admin
             .metrics
             .text(ExpositionFormat::Prometheus);
         self.context.run(Box::pin(text)).await
@@ -252,7 +255,7 @@ impl Node {
     }
 
     fn stopped_groups(&self) -> Vec<String> {
-        let problems = self.context.broker.health.machine_problems();
+        let problems = self.context.admin.health.machine_problems();
         let image = self.context.broker.view.image();
         let mut names = Vec::new();
 
@@ -296,12 +299,12 @@ async fn run(
     config: Config,
     machines: ApplicationFactories,
     stop: Stop,
-    registration: oneshot::Sender<(String, Arc<Broker>)>,
+    registration: oneshot::Sender<(String, Arc<Admin>)>,
 ) -> Result<(), NodeError> {
     let (broker_sender, mut registered_broker) = oneshot::channel();
-    let on_ready = move |addresses: &Ready, broker: Arc<Broker>| {
-        drop(broker_sender.send(Arc::clone(&broker)));
-        drop(registration.send((addresses.grpc.clone(), broker)));
+    let on_ready = move |addresses: &Ready, admin: Arc<Admin>| {
+        drop(broker_sender.send(Arc::clone(&admin.broker)));
+        drop(registration.send((addresses.grpc.clone(), admin)));
     };
 
     let served = serve_as_guest(machines, config, stop, on_ready).await;

@@ -5,6 +5,7 @@ use crate::limits;
 use crate::shutdown::Stop;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
+use raftline_admin::Admin;
 use raftline_common::clock::Clock;
 use raftline_config::security::Security;
 use raftline_config::{Config, ProcessRole};
@@ -66,7 +67,7 @@ pub struct Ready {
     pub redis: Option<String>,
 }
 
-type ReadyCallback = Box<dyn FnOnce(&Ready, Arc<Broker>) + Send>;
+type ReadyCallback = Box<dyn FnOnce(&Ready, Arc<Admin>) + Send>;
 
 /// The parts of a broker that the program around it supplies.
 #[derive(Default)]
@@ -136,7 +137,7 @@ pub async fn serve_as_guest(
     applications: ApplicationFactories,
     config: Config,
     asked: Stop,
-    ready: impl FnOnce(&Ready, Arc<Broker>) + Send + 'static,
+    ready: impl FnOnce(&Ready, Arc<Admin>) + Send + 'static,
 ) -> Result<(), ServeError> {
     let embedding = Embedding {
         gate: None,
@@ -477,23 +478,26 @@ async fn run(
         engine.descriptors(),
     );
     let options = service_options(config, own, embedding, &told, slots);
-    let broker = Arc::new(Broker::new(
-        local_node(own, peers, engine, &stop),
-        options,
+    let node = local_node(own, peers, engine, &stop);
+    let broker = Arc::new(Broker::new(&node, options));
+    let admin = Admin::new(
+        &node,
+        broker,
+        config.metrics_series_max,
         asked.graceful.clone(),
-    ));
+    );
 
     let bound = listeners.bound;
-    let mut serving = tasks::start(config, own, peers, engine, &broker, listeners);
+    let mut serving = tasks::start(config, own, peers, engine, &admin, listeners);
     write_address(&config.data_dir.join(ADDRESS_FILE), bound)?;
     log_start(config, own, bound, &told.grpc, engine.reserve_bytes());
 
-    let cluster = &broker.cluster;
-    let services = Arc::clone(&broker);
+    let cluster = &admin.broker.cluster;
+    let services = Arc::clone(&admin);
     let wanted = addresses.clone();
     serving.tasks.spawn(
         async move {
-            registration::registered(&services.cluster, &wanted).await;
+            registration::registered(&services.broker.cluster, &wanted).await;
             ready(&told, services);
         }
         .boxed(),
@@ -576,7 +580,6 @@ fn service_options(
             redis_address: addresses.redis.clone(),
         },
         broker_session: config.timings.broker_session,
-        metrics_series_max: config.metrics_series_max,
         trace_every: config.trace_every,
         settings: config.values.clone(),
     }

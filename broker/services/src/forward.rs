@@ -1,10 +1,10 @@
 //! Finds the broker that must handle a request, and keeps a connection to each other broker.
 
-use super::inquiry::{Inquiry, InquiryError, decoded, json_text};
+use super::inquiry::{Inquiry, InquiryError, InquiryHandler, decoded, json_text};
 use super::local_node::LocalNode;
 use crate::limits;
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, join_all};
 use parking_lot::Mutex;
 use raftline_common::clock::Clock;
 use raftline_engine::threads::controller::{Reason, Refused};
@@ -17,17 +17,19 @@ use raftline_raft::types::Role;
 use raftline_shard::types::ControllerError;
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 /// The service that connects to other brokers, on first use, to forward requests.
-pub(crate) struct Forwarder {
+pub struct Forwarder {
     identity: Arc<Identity>,
     view: Arc<NodeView>,
     peers: Peers,
     clock: Clock,
     /// The open connection to each broker, with the address that was dialled.
     connected: Mutex<BTreeMap<NodeId, (String, RemoteBroker)>>,
+    /// A weak reference, because the handler owns the services.
+    inquiry_handler: OnceLock<Weak<dyn InquiryHandler>>,
 }
 
 /// The location of a Raft group's leader.
@@ -46,6 +48,7 @@ impl Forwarder {
             peers: node.peers.clone(),
             clock: node.clock,
             connected: Mutex::default(),
+            inquiry_handler: OnceLock::new(),
         }
     }
 
@@ -146,60 +149,80 @@ impl Forwarder {
         }
     }
 
-    /// Asks another broker about its state, with a JSON query. Returns the answer and any record batches.
-    pub(crate) async fn inquire<T: DeserializeOwned>(
+    /// Installs the handler of the queries about this broker, which the caller keeps alive.
+    pub fn install(&self, handler: Weak<dyn InquiryHandler>) {
+        self.inquiry_handler.get_or_init(|| handler);
+    }
+
+    /// Sends a JSON query to any broker, including this one. Returns the answer and any record batches.
+    pub async fn inquire<T: DeserializeOwned>(
         &self,
         node: NodeId,
-        inquiry: &Inquiry,
+        inquiry: Inquiry,
     ) -> Result<(T, Vec<Bytes>), InquiryError> {
         decoded(inquiry.timeout(), self.send_inquiry(node, inquiry)).await
     }
 
-    fn send_inquiry<'a>(
-        &'a self,
-        node: NodeId,
-        inquiry: &'a Inquiry,
-    ) -> BoxFuture<'a, Result<(String, Vec<Bytes>), InquiryError>> {
-        Box::pin(async move {
-            if !self.view.is_alive(node) {
-                return Err(InquiryError::Down(node));
-            }
+    /// Sends a query to several brokers concurrently.
+    pub async fn inquire_all<T: DeserializeOwned>(
+        &self,
+        nodes: impl IntoIterator<Item = NodeId>,
+        inquiry: &Inquiry,
+    ) -> BTreeMap<NodeId, Result<T, InquiryError>> {
+        let mut requests = Vec::new();
+        for node in nodes {
+            requests.push(async move {
+                let answer = self.inquire(node, inquiry.clone()).await;
+                (node, answer.map(|(answer, _)| answer))
+            });
+        }
 
-            let other = self
-                .connection(node)
-                .await
-                .map_err(|_| InquiryError::Unreachable(node))?;
-            let answer = self
-                .unless_down(node, other.inspect(json_text(inquiry)))
-                .await;
-            answer
-                .ok_or(InquiryError::Down(node))?
-                .map_err(InquiryError::from)
-        })
+        join_all(requests).await.into_iter().collect()
     }
 
-    /// Sends a service's query to any broker, including this one. The answer is a `Result` in JSON.
-    pub(crate) async fn ask_service<Q, T, E, F>(
-        &self,
-        node: NodeId,
-        query: Q,
-        wrap: fn(Q) -> Inquiry,
-        answer_here: impl FnOnce(Q) -> F,
-    ) -> Result<T, E>
+    /// Sends a query whose answer is a `Result` in JSON.
+    pub async fn ask_service<T, E>(&self, node: NodeId, inquiry: Inquiry) -> Result<T, E>
     where
         T: DeserializeOwned,
         E: DeserializeOwned + From<InquiryError>,
-        F: Future<Output = String>,
     {
-        if node == self.identity.node() {
-            let answer = answer_here(query).await;
-            return serde_json::from_str::<Result<T, E>>(&answer)
-                .map_err(|_| InquiryError::Unsupported)?;
+        let (answer, _) = self.inquire::<Result<T, E>>(node, inquiry).await?;
+        answer
+    }
+
+    fn send_inquiry(
+        &self,
+        node: NodeId,
+        inquiry: Inquiry,
+    ) -> BoxFuture<'_, Result<(String, Vec<Bytes>), InquiryError>> {
+        Box::pin(async move {
+            if node == self.identity.node() {
+                let handler = self.inquiry_handler.get().and_then(Weak::upgrade);
+                let handler = handler.ok_or(InquiryError::Down(node))?;
+                return Ok(handler.answer(inquiry).await);
+            }
+
+            let inquiry = json_text(&inquiry);
+            let answer = self.call(node, |other| other.inspect(inquiry)).await?;
+            Ok(answer?)
+        })
+    }
+
+    /// Makes a call to another broker, and gives it up if that broker's heartbeats stop.
+    pub async fn call<T>(
+        &self,
+        node: NodeId,
+        call: impl FnOnce(RemoteBroker) -> BoxFuture<'static, T>,
+    ) -> Result<T, InquiryError> {
+        if !self.view.is_alive(node) {
+            return Err(InquiryError::Down(node));
         }
 
-        let inquiry = wrap(query);
-        let (answer, _) = self.inquire::<Result<T, E>>(node, &inquiry).await?;
-        answer
+        let other = self.connection(node).await;
+        let other = other.map_err(|_| InquiryError::Unreachable(node))?;
+
+        let answer = self.unless_down(node, call(other)).await;
+        answer.ok_or(InquiryError::Down(node))
     }
 
     /// Repeats `attempt` after a transient error, for about as long as an election may take.

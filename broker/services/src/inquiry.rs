@@ -2,6 +2,7 @@
 
 pub mod backups;
 pub mod balancer;
+pub mod documents;
 pub mod survey;
 
 use crate::limits::INQUIRY_WAIT;
@@ -91,6 +92,12 @@ pub enum Inquiry {
         topic: String,
         ends: Vec<(u64, u64)>,
     },
+}
+
+/// The part of the broker that answers queries about it.
+pub trait InquiryHandler: Send + Sync {
+    /// Returns JSON and any record batches.
+    fn answer(&self, inquiry: Inquiry) -> BoxFuture<'_, (String, Vec<Bytes>)>;
 }
 
 /// The position at which the message browser starts. An offset outside the log is clamped to the nearest end.

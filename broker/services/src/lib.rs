@@ -1,22 +1,16 @@
-//! The logic that the Kafka, gRPC and HTTP APIs share.
+//! The logic of clients' requests that the APIs share. `raftline-admin` builds the management calls on it.
 //!
 //! Each service is a struct that receives its dependencies in its constructor, and [`broker`] constructs them all.
 //! A module imports only modules of its own row or the rows above it, and there are no cycles.
 //!
 //! | purpose | modules |
 //! | --- | --- |
-//! | Building blocks | [`local_node`], [`request`], [`inquiry`], `forward`, [`host`], `fair_budget`, [`budget_sizes`], `budgets`, [`connection_slots`] |
+//! | Building blocks | [`local_node`], [`request`], [`inquiry`], [`forward`], [`host`], `fair_budget`, [`budget_sizes`], [`budgets`], [`connection_slots`] |
 //! | Access control | [`audit`], [`admission`] |
 //! | Cluster metadata | [`cluster`], [`registration`], `partition_reports`, `remote_metadata`, [`schemas`] |
 //! | Records | [`tiering`], [`partitions`], [`batches`], `audit_writer` |
 //! | Replicas and leaders | [`replicas`], [`broker_liveness`], [`leadership`] |
 //! | State machines | [`machines`], [`groups`], [`tables`], [`applications`] |
-//! | Checks before data is deleted | `copy_checks`, `disk_loss_check`, `recovery_checks`, `clock_trust` |
-//! | Backups | [`backups`] |
-//! | Balancing | [`balancer`] |
-//! | Cluster links | [`links`] |
-//! | Monitoring | [`health`], [`inspection`], [`metrics`] |
-//! | Restores | [`topic_restores`] |
 //!
 //! The APIs do not import the engine. A service re-exports the engine's types that appear in its methods.
 
@@ -24,34 +18,24 @@ pub mod admission;
 pub mod applications;
 pub mod audit;
 pub(crate) mod audit_writer;
-pub mod backups;
-pub mod balancer;
 pub mod batches;
 pub mod broker;
 pub mod broker_liveness;
 pub mod budget_sizes;
-pub(crate) mod budgets;
-pub(crate) mod clock_trust;
+pub mod budgets;
 pub mod cluster;
 pub mod connection_slots;
-mod copy_checks;
-pub(crate) mod disk_loss_check;
 pub(crate) mod fair_budget;
-pub(crate) mod forward;
+pub mod forward;
 pub mod groups;
-pub mod health;
 pub mod host;
 pub mod inquiry;
-pub mod inspection;
 pub mod leadership;
 pub mod limits;
-pub mod links;
 pub mod local_node;
 pub mod machines;
-pub mod metrics;
 mod partition_reports;
 pub mod partitions;
-pub(crate) mod recovery_checks;
 pub mod registration;
 mod remote_metadata;
 pub mod replicas;
@@ -62,7 +46,6 @@ pub mod tables;
 #[doc(hidden)]
 pub mod testing;
 pub mod tiering;
-pub mod topic_restores;
 pub mod transactions;
 
 pub use raftline_engine::inline_waker;

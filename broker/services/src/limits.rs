@@ -42,10 +42,6 @@ pub const LEADERSHIP_TRANSFER_WAIT: Duration = Duration::from_secs(3);
 /// How long metrics wait for another broker's high watermarks before omitting them.
 pub const ENDS_WAIT: Duration = Duration::from_secs(1);
 
-/// The most consumer groups whose lag is added up in the shared metric series for groups without their own series. With
-/// more such groups, that sum is not reported.
-pub const OTHER_LAGS_MAX: usize = 1000;
-
 /// The maximum partitions whose high watermark is queried for consumer lag metrics.
 pub const ENDS_MAX: usize = 1000;
 
@@ -75,9 +71,6 @@ pub(crate) const MACHINE_STALL_TIME: Duration = Duration::from_secs(5);
 /// How long a state machine may load without a break before it counts as stopped. Every replica loads briefly when it
 /// starts or after a burst of writes, which is no reason to move its leadership.
 pub(crate) const MACHINE_LOAD_TIME: Duration = Duration::from_secs(1);
-
-/// The interval at which a broker updates the stopped state machines that its heartbeats list.
-pub(crate) const MACHINE_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The pause between two searches for transactions that a restore or an unsafe recovery has left open.
 pub(crate) const ORPHAN_CHECK_PAUSE: Duration = Duration::from_millis(500);
@@ -408,30 +401,12 @@ pub const REFUSAL_SHARES: usize = 10;
 /// describe the cluster.
 pub const STREAMS_MAX: usize = 64;
 
-/// How long console pages share a cached answer from another broker. It is below the refresh interval, so each refresh
-/// of a page gets a new answer.
-pub const SHARED_AGE_MAX: Duration = Duration::from_millis(900);
-
 /// The maximum rows of a list in one response.
 pub const ROWS_MAX: usize = 100;
 
 /// The timeout for another broker's answer to a query about its state. It is short so that the console shows a hung
 /// broker as down within three seconds.
 pub const INQUIRY_WAIT: Duration = Duration::from_millis(800);
-
-/// How long the result of the check whether a broker is safe to stop is cached, unless a leader, replica or broker
-/// changes. The check is costly, because it examines every replica in the cluster.
-pub const VERDICT_AGE_MAX: Duration = Duration::from_secs(30);
-
-/// The maximum partitions that one leader reads for one request of the message browser.
-pub const EXCERPTS_MAX: usize = 8;
-
-/// The initial estimate of a record's size, from which the console's message browser decides how many bytes to fetch.
-pub const RECORD_BYTES_GUESS: u64 = 2 << 10;
-
-/// The most bytes that the console's message browser reads at once. After reaching the limit, it reads no further batch
-/// of the partition, and no further partition for that request.
-pub const BROWSED_BYTES: u64 = 256 << 10;
 
 /// How long a request waits for its transaction coordinator, including an election and the previous transaction's
 /// markers.
@@ -451,9 +426,6 @@ pub const SHARE_PREPARE_WAIT: Duration = Duration::from_secs(3);
 
 /// How long a request waits for information about share groups that it can do without.
 pub const SHARE_LOOKUP_WAIT: Duration = Duration::from_secs(1);
-
-/// How long a scrape waits for the list of share groups, and then for their state.
-pub const SHARE_METRICS_WAIT: Duration = Duration::from_millis(1500);
 
 /// The longest heartbeat interval of a member that has subscribed to a topic that does not exist yet.
 pub const SHARE_TOPIC_POLL_INTERVAL: Duration = Duration::from_secs(1);

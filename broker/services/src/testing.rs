@@ -32,15 +32,13 @@ pub fn broker(data_dir: &Path) -> Arc<Broker> {
         tables: <_>::default(),
         applications: <_>::default(),
         broker_session: Duration::ZERO,
-        metrics_series_max: 0,
         trace_every: 0,
         settings: <_>::default(),
     };
 
     Arc::new(Broker::new(
-        node(data_dir, Shards::new(vec![sender]), &BTreeMap::new()),
+        &node(data_dir, Shards::new(vec![sender]), &BTreeMap::new()),
         options,
-        CancellationToken::new(),
     ))
 }
 

@@ -10,7 +10,7 @@ use raftline_tests::mutations;
 use toml::Table;
 
 /// Each crate's folder and layer. A crate may depend only on crates of lower layers.
-const LAYERS: [(&str, u8); 41] = [
+const LAYERS: [(&str, u8); 42] = [
     ("storage/platform", 0),
     ("tests/wait", 0),
     ("proto/model", 0),
@@ -42,17 +42,18 @@ const LAYERS: [(&str, u8); 41] = [
     ("broker/machines/applications", 8),
     ("tests/sim", 9),
     ("broker/services", 9),
-    ("broker/transfers/links", 10),
-    ("broker/api/listener", 10),
-    ("broker/api/grpc", 11),
-    ("broker/api/http", 11),
-    ("broker/api/kafka", 11),
-    ("broker/api/redis", 11),
-    ("broker/node", 12),
-    ("broker/embed", 13),
-    ("tests", 13),
-    ("tools", 14),
-    ("benches", 14),
+    ("broker/admin", 10),
+    ("broker/transfers/links", 11),
+    ("broker/api/listener", 11),
+    ("broker/api/grpc", 12),
+    ("broker/api/http", 12),
+    ("broker/api/kafka", 12),
+    ("broker/api/redis", 12),
+    ("broker/node", 13),
+    ("broker/embed", 14),
+    ("tests", 14),
+    ("tools", 15),
+    ("benches", 15),
 ];
 
 /// Crates that may depend only on the listed workspace crates, although their layer would allow more.
@@ -271,7 +272,7 @@ fn crates_depend_only_on_lower_layers() {
                 "{folder} must not depend on {dependency}"
             );
 
-            let is_api = folder.starts_with("broker/api-") || folder == "broker/api/listener";
+            let is_api = folder.starts_with("broker/api/");
             let is_engine = ["raftline-engine", "raftline-executor"].contains(&dependency.as_str());
             assert!(
                 !(is_api && is_engine),

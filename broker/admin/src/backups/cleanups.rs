@@ -1,12 +1,13 @@
 //! Schedules and runs the clean-ups of one term. Each first checks that the needed objects exist.
 
+use super::Destination;
 use super::controller::{Controller, time_left};
 use super::host::Host;
 use super::limits::CLEANUP_RETRY_PAUSE;
 use super::survey::Agreement;
-use super::{BackupError, Destination};
-use crate::inquiry::backups::{Purpose, Replacements};
+use crate::OperationError;
 use raftline_proto::backup_api as api;
+use raftline_services::inquiry::backups::{Purpose, Replacements};
 use raftline_tiering::backup::catalog::Catalog;
 use raftline_tiering::backup::cut::{BackupHost, Interruption};
 use raftline_tiering::cleanup::{Cleanup, CleanupReport, Expiry};
@@ -26,7 +27,7 @@ impl Controller {
     pub async fn poll_cleanup(
         &self,
         ticket: &str,
-    ) -> Result<api::CleanBucketResponse, BackupError> {
+    ) -> Result<api::CleanBucketResponse, OperationError> {
         let (ticket, finished) = self.cleanups.poll(ticket, Purpose::Request).await?;
         let done = finished.is_some();
         let CleanupOutcome {
@@ -80,7 +81,7 @@ impl Controller {
         }
     }
 
-    async fn check_and_clean(&self, host: &Host<'_>) -> Result<CleanupOutcome, BackupError> {
+    async fn check_and_clean(&self, host: &Host<'_>) -> Result<CleanupOutcome, OperationError> {
         let service = host.service;
         let agreement = host.renew_survey().await;
         service.verify_bucket().await?;
@@ -119,7 +120,7 @@ impl Controller {
         self.read_labels(service).await?;
 
         // The clean-up itself reports a partition without a leader.
-        if let Some(error @ BackupError::Bucket(_)) = replaced.failure {
+        if let Some(error @ OperationError::External(_)) = replaced.failure {
             return Err(error);
         }
 
@@ -130,7 +131,7 @@ impl Controller {
         })
     }
 
-    async fn clean(&self, host: &Host<'_>) -> Result<CleanupReport, BackupError> {
+    async fn clean(&self, host: &Host<'_>) -> Result<CleanupReport, OperationError> {
         let Destination {
             bucket, cluster, ..
         } = &self.destination;
@@ -152,7 +153,7 @@ impl Controller {
     }
 }
 
-fn log_outcome(outcome: &Result<CleanupOutcome, BackupError>) {
+fn log_outcome(outcome: &Result<CleanupOutcome, OperationError>) {
     let CleanupOutcome {
         report,
         replacements,

@@ -7,13 +7,14 @@ use super::host::Host;
 use super::jobs::Jobs;
 use super::limits::{BACKUP_RETRY_PAUSE, JOIN_WAIT, LISTING_RETRY_PAUSE, SCHEDULE_CHECK_INTERVAL};
 use super::survey::{Agreement, Survey};
-use super::{BackupError, Backups, Destination};
-use crate::inquiry::backups::Purpose;
-use crate::tiering::status::BackupSummary;
+use super::{Backups, Destination};
+use crate::OperationError;
 use futures_util::future::join;
 use parking_lot::Mutex;
 use raftline_proto::backup_api as api;
 use raftline_proto::time::{Monotonic, Timestamp};
+use raftline_services::inquiry::backups::Purpose;
+use raftline_services::tiering::status::BackupSummary;
 use raftline_shard::image::MetadataImage;
 use raftline_tiering::backup::catalog::{self, Catalog};
 use raftline_tiering::backup::cut::{self, BackupHost, BackupOrder, Interruption};
@@ -115,7 +116,7 @@ impl Controller {
         &self,
         ticket: &str,
         purpose: Purpose,
-    ) -> Result<api::CreateBackupResponse, BackupError> {
+    ) -> Result<api::CreateBackupResponse, OperationError> {
         let (ticket, backup) = self.backups.poll(ticket, purpose).await?;
         Ok(api::CreateBackupResponse { ticket, backup })
     }
@@ -124,7 +125,7 @@ impl Controller {
         &self,
         ticket: &str,
         accept_loss: bool,
-    ) -> Result<api::AdoptBucketResponse, BackupError> {
+    ) -> Result<api::AdoptBucketResponse, OperationError> {
         let (ticket, finished) = self.adoptions.poll(ticket, accept_loss).await?;
         Ok(api::AdoptBucketResponse {
             ticket,
@@ -181,10 +182,10 @@ impl Controller {
     }
 
     /// Allocates an id above all that this controller has used, including those of uploads that may still arrive.
-    pub fn next_id(last: &mut BackupId, catalog: &Catalog) -> Result<BackupId, BackupError> {
+    pub fn next_id(last: &mut BackupId, catalog: &Catalog) -> Result<BackupId, OperationError> {
         let listed = catalog.last_id();
         if listed.term > last.term {
-            return Err(BackupError::Bucket(format!(
+            return Err(OperationError::External(format!(
                 "the bucket has objects from a newer controller of this cluster (term {}). If this cluster runs on a \
                  copy of its data directories, create it with `raftline cluster restore` instead",
                 listed.term
@@ -248,7 +249,7 @@ impl Controller {
         &self,
         host: &Host<'_>,
         (at, age): (Monotonic, Duration),
-        failure: Option<&BackupError>,
+        failure: Option<&OperationError>,
     ) {
         loop {
             let mut pause = SCHEDULE_CHECK_INTERVAL;
@@ -272,8 +273,8 @@ impl Controller {
         &self,
         host: &Host<'_>,
         purpose: Purpose,
-        last_failure: Option<&BackupError>,
-    ) -> Result<(Backup, Findings), BackupError> {
+        last_failure: Option<&OperationError>,
+    ) -> Result<(Backup, Findings), OperationError> {
         let Destination {
             bucket, cluster, ..
         } = &self.destination;
@@ -287,7 +288,7 @@ impl Controller {
         let catalog = Catalog::read(bucket, *cluster).await?;
 
         // A bucket that lists objects may still reject uploads. Find that out before any commit is delayed again.
-        if matches!(last_failure, Some(BackupError::Bucket(_))) {
+        if matches!(last_failure, Some(OperationError::External(_))) {
             let id = Self::next_id(&mut last_id, &catalog)?;
             catalog::store_metadata(bucket, *cluster, id, &image, None).await?;
         }
@@ -375,7 +376,7 @@ async fn take_inspected(
     order: &BackupOrder<'_>,
     previous: Option<&Backup>,
     suspects: &Findings,
-) -> Result<(Backup, Findings), BackupError> {
+) -> Result<(Backup, Findings), OperationError> {
     let backup = Box::pin(cut::take(host, order)).await?;
     let inspection = Inspection {
         bucket: order.bucket,
@@ -417,7 +418,7 @@ fn age_of(start: Option<Timestamp>, now: Timestamp) -> Duration {
 }
 
 /// Updates the summary, and logs when a problem begins or ends.
-fn summarise(outcome: &Result<(Backup, Findings), BackupError>, summary: &mut BackupSummary) {
+fn summarise(outcome: &Result<(Backup, Findings), OperationError>, summary: &mut BackupSummary) {
     let problem = match outcome {
         Ok((backup, findings)) => {
             let damage = findings

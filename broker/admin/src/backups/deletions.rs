@@ -2,9 +2,9 @@
 
 use super::Backups;
 use super::limits::{DELETION_BACKOFF, DELETION_WAIT, POLL_WAIT};
-use crate::cluster::DeletionHook;
-use crate::inquiry::backups::Purpose;
 use raftline_proto::time::Monotonic;
+use raftline_services::cluster::DeletionHook;
+use raftline_services::inquiry::backups::Purpose;
 use raftline_shard::controller::internal_topics::is_internal;
 use raftline_shard::topic_configs::tiers::topic_uploads;
 use std::sync::Arc;

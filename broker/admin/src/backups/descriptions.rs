@@ -1,11 +1,12 @@
 //! Lists and describes backups and uploads.
 
-use super::{BackupError, Backups, Destination};
-use crate::inquiry::backups::BackupInquiry;
-use crate::tiering::status::UploadStatus;
+use super::{Backups, Destination};
+use crate::OperationError;
 use futures_util::future::{BoxFuture, join_all};
 use raftline_proto::backup_api as api;
 use raftline_proto::ids::NodeId;
+use raftline_services::inquiry::backups::BackupInquiry;
+use raftline_services::tiering::status::UploadStatus;
 use raftline_shard::image::TopicImage;
 use raftline_shard::topic_configs::tiers::topic_uploads;
 use raftline_tiering::backup::catalog::Catalog;
@@ -20,7 +21,7 @@ impl Backups {
     pub fn list(
         &self,
         _: api::ListBackupsRequest,
-    ) -> BoxFuture<'_, Result<api::ListBackupsResponse, BackupError>> {
+    ) -> BoxFuture<'_, Result<api::ListBackupsResponse, OperationError>> {
         Box::pin(async move {
             let (_, catalog) = self.read_catalog().await?;
             let backups = catalog.backups().into_iter().map(|backup| {
@@ -43,7 +44,7 @@ impl Backups {
     pub fn describe(
         &self,
         request: api::DescribeBackupRequest,
-    ) -> BoxFuture<'_, Result<api::DescribeBackupResponse, BackupError>> {
+    ) -> BoxFuture<'_, Result<api::DescribeBackupResponse, OperationError>> {
         Box::pin(async move {
             let (bucket, catalog) = self.read_catalog().await?;
             let mut listed = catalog.backups();
@@ -51,7 +52,7 @@ impl Backups {
             listed.retain(|backup| request.id.is_empty() || Some(backup.id) == id);
 
             let Some(found) = listed.last() else {
-                return Err(BackupError::NotFound(match request.id.as_str() {
+                return Err(OperationError::NotFound(match request.id.as_str() {
                     "" => "there is no backup yet: run `raftline backup create`".to_owned(),
                     id => format!("backup `{id:.64}` does not exist: run `raftline backup list`"),
                 }));
@@ -75,7 +76,7 @@ impl Backups {
     pub fn describe_bucket(
         &self,
         request: api::DescribeBucketRequest,
-    ) -> BoxFuture<'_, Result<api::DescribeBucketResponse, BackupError>> {
+    ) -> BoxFuture<'_, Result<api::DescribeBucketResponse, OperationError>> {
         Box::pin(async move {
             self.shared_destination()?;
             let backup_all_topics = self.tiering.backup_settings().all_topics;
@@ -115,7 +116,7 @@ impl Backups {
     }
 
     /// Lists the backups. A wrong or emptied bucket causes an error, instead of an empty list.
-    async fn read_catalog(&self) -> Result<(Arc<dyn Bucket>, Catalog), BackupError> {
+    async fn read_catalog(&self) -> Result<(Arc<dyn Bucket>, Catalog), OperationError> {
         let Destination {
             bucket, cluster, ..
         } = self.shared_destination()?;
@@ -129,9 +130,10 @@ impl Backups {
     }
 
     /// Returns the named topic or, for an empty name, all topics in the order of their names.
-    pub(super) fn select_topics(&self, name: &str) -> Result<Vec<Arc<TopicImage>>, BackupError> {
+    pub(super) fn select_topics(&self, name: &str) -> Result<Vec<Arc<TopicImage>>, OperationError> {
         if !name.is_empty() {
-            let unknown = || BackupError::NotFound(format!("topic `{name:.255}` does not exist"));
+            let unknown =
+                || OperationError::NotFound(format!("topic `{name:.255}` does not exist"));
             return Ok(vec![self.cluster.topic(name).ok_or_else(unknown)?]);
         }
 

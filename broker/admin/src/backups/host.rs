@@ -1,12 +1,13 @@
 //! Connects the steps of backups and clean-ups to the cluster.
 
+use super::Backups;
 use super::survey::Survey;
-use super::{BackupError, Backups};
-use crate::inquiry::backups::{BackupInquiry, Packed, StepAnswer};
+use crate::OperationError;
 use futures_util::future::join_all;
 use raftline_proto::ids::{GroupId, NodeId, Term};
 use raftline_proto::manifest::Manifest;
 use raftline_proto::time::Now;
+use raftline_services::inquiry::backups::{BackupInquiry, Packed, StepAnswer};
 use raftline_shard::image::MetadataImage;
 use raftline_tiering::backup::BackupId;
 use raftline_tiering::backup::cut::{Answer, BackupHost, Parts, Step};
@@ -61,7 +62,7 @@ impl<'a> Host<'a> {
                 .into_iter()
                 .filter_map(|(group, answer)| Some((GroupId(group), answer.decode()?)))
                 .collect(),
-            Err(BackupError::Disabled(reason)) => asked
+            Err(OperationError::Disabled(reason)) => asked
                 .into_keys()
                 .map(|group| (group, Answer::BucketFailed(reason.clone())))
                 .collect(),

@@ -1,11 +1,12 @@
 //! Finds the objects that backups and partitions have lost, and has the leaders upload them again.
 
 use super::host::Host;
-use super::{BackupError, Backups, Destination};
-use crate::inquiry::backups::{BackupInquiry, Replacements};
+use super::{Backups, Destination};
+use crate::OperationError;
 use futures_util::{StreamExt, stream};
 use raftline_proto::ids::{GroupId, PartitionIndex};
 use raftline_proto::time::Monotonic;
+use raftline_services::inquiry::backups::{BackupInquiry, Replacements};
 use raftline_shard::image::MetadataImage;
 use raftline_shard::topic_configs::tiers::{UploadMode, topic_uploads};
 use raftline_tiering::backup::catalog::{self, Catalog, store_marks};
@@ -22,7 +23,7 @@ use std::time::Duration;
 pub(super) struct ReplacementReport {
     pub replacements: Replacements,
     /// The first reason why a leader could not check or upload its objects.
-    pub failure: Option<BackupError>,
+    pub failure: Option<OperationError>,
 }
 
 impl Backups {
@@ -38,7 +39,7 @@ impl Backups {
     }
 
     /// Looks up the objects of all backups, and corrects the backups' marks.
-    pub(super) async fn inspect_backups(&self) -> Result<CatalogReport, BackupError> {
+    pub(super) async fn inspect_backups(&self) -> Result<CatalogReport, OperationError> {
         let Destination {
             bucket, cluster, ..
         } = self.destination()?;
@@ -60,7 +61,7 @@ impl Backups {
         folder: Folder,
         loss: Loss,
         is_repaired: bool,
-    ) -> Result<(), BackupError> {
+    ) -> Result<(), OperationError> {
         let Destination {
             bucket, cluster, ..
         } = self.destination()?;
@@ -83,7 +84,7 @@ impl Backups {
     }
 
     /// Fails unless this broker's bucket has the cluster's marker now.
-    pub(super) async fn verify_bucket(&self) -> Result<(), BackupError> {
+    pub(super) async fn verify_bucket(&self) -> Result<(), OperationError> {
         let guard = self.tiering.guard().ok_or_else(|| self.no_bucket())?;
         Ok(guard.verify().await?)
     }
@@ -150,7 +151,7 @@ impl Host<'_> {
         group: GroupId,
         attempt: u64,
         deadline: Monotonic,
-    ) -> Result<Replacements, BackupError> {
+    ) -> Result<Replacements, OperationError> {
         while self.service.clock.monotonic() < deadline {
             let inquiry = BackupInquiry::ReplaceMissing {
                 attempt,
@@ -164,7 +165,7 @@ impl Host<'_> {
             }
         }
 
-        Err(BackupError::Unavailable(
+        Err(OperationError::Unavailable(
             "missing objects are still being uploaded again".to_owned(),
         ))
     }

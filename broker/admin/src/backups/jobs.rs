@@ -1,8 +1,8 @@
 //! Lets any number of requests share the next run of a job, without any state per request.
 
-use super::BackupError;
 use super::limits::POLL_WAIT;
-use crate::inquiry::backups::Purpose;
+use crate::OperationError;
+use raftline_services::inquiry::backups::Purpose;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -19,7 +19,7 @@ struct Runs<T, P> {
     finished: u64,
     /// The purpose of the next run, if one is requested.
     requested: Option<P>,
-    last: Option<Result<T, BackupError>>,
+    last: Option<Result<T, OperationError>>,
 }
 
 impl<T: Clone, P: Copy + Ord + Default> Jobs<T, P> {
@@ -37,7 +37,11 @@ impl<T: Clone, P: Copy + Ord + Default> Jobs<T, P> {
 
     /// Waits briefly for the ticket's run, or a later one. An unknown ticket requests the next run, because a running
     /// one may have missed the caller's writes. Returns the ticket for the next call, and the result if there is one.
-    pub async fn poll(&self, ticket: &str, purpose: P) -> Result<(String, Option<T>), BackupError> {
+    pub async fn poll(
+        &self,
+        ticket: &str,
+        purpose: P,
+    ) -> Result<(String, Option<T>), OperationError> {
         let run = self.run_for(ticket, purpose);
         self.wait(POLL_WAIT, |runs| runs.finished >= run).await;
 
@@ -67,7 +71,7 @@ impl<T: Clone, P: Copy + Ord + Default> Jobs<T, P> {
         purpose.unwrap_or_default()
     }
 
-    pub fn finish(&self, outcome: Result<T, BackupError>) {
+    pub fn finish(&self, outcome: Result<T, OperationError>) {
         self.runs.send_modify(|runs| {
             runs.finished = runs.started;
             runs.last = Some(outcome);
@@ -81,8 +85,8 @@ impl<T: Clone, P: Copy + Ord + Default> Jobs<T, P> {
         let mut run = known.unwrap_or(u64::MAX);
 
         self.runs.send_modify(|runs| {
-            let needs_retry =
-                run <= runs.finished && matches!(runs.last, Some(Err(BackupError::Unavailable(_))));
+            let needs_retry = run <= runs.finished
+                && matches!(runs.last, Some(Err(OperationError::Unavailable(_))));
             if run > runs.started || needs_retry {
                 run = runs.started + 1;
                 runs.requested = runs.requested.max(Some(purpose));

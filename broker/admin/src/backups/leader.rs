@@ -3,11 +3,6 @@
 use super::limits::{
     CUT_HOLD, POLL_WAIT, REQUESTS_AT_ONCE, STEP_WAIT, STORE_FAILURES_MAX, STORES_AT_ONCE,
 };
-use crate::inquiry::backups::{Packed, StepAnswer};
-use crate::local_node::LocalNode;
-use crate::partitions::Partitions;
-use crate::tiering::Tiering;
-use crate::transactions::TransactionCoordinators;
 use futures_util::FutureExt as _;
 use futures_util::{StreamExt, stream};
 use parking_lot::Mutex;
@@ -15,6 +10,11 @@ use raftline_common::clock::Clock;
 use raftline_coordinators::transactions::types::TransactionRequest;
 use raftline_proto::ids::GroupId;
 use raftline_proto::time::Monotonic;
+use raftline_services::inquiry::backups::{Packed, StepAnswer};
+use raftline_services::local_node::LocalNode;
+use raftline_services::partitions::Partitions;
+use raftline_services::tiering::Tiering;
+use raftline_services::transactions::TransactionCoordinators;
 use raftline_shard::types::{Assurance, Hold, TierAction, TierStatus};
 use raftline_tiering::archiver::UploadError;
 use raftline_tiering::backup::PartitionBackup;

@@ -1,11 +1,12 @@
 //! Sends queries about backups to the controller or to partitions' leaders, and answers them.
 
+use super::Backups;
 use super::controller::Controller;
-use super::{BackupError, Backups};
-use crate::inquiry::backups::{BackupInquiry, Packed};
-use crate::inquiry::{Inquiry, InquiryError, json_text};
+use crate::OperationError;
 use futures_util::future::BoxFuture;
 use raftline_proto::ids::{GroupId, NodeId};
+use raftline_services::inquiry::backups::{BackupInquiry, Packed};
+use raftline_services::inquiry::{Inquiry, InquiryError, json_text};
 use raftline_tiering::backup::cut::{Interruption, Step};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -25,11 +26,9 @@ impl Backups {
         &self,
         node: NodeId,
         inquiry: BackupInquiry,
-    ) -> Result<T, BackupError> {
+    ) -> Result<T, OperationError> {
         self.forwarder
-            .ask_service(node, inquiry, Inquiry::Backups, |inquiry| {
-                self.answer(inquiry)
-            })
+            .ask_service(node, Inquiry::Backups(inquiry))
             .await
     }
 
@@ -38,7 +37,7 @@ impl Backups {
         &self,
         group: GroupId,
         inquiry: BackupInquiry,
-    ) -> Result<T, BackupError> {
+    ) -> Result<T, OperationError> {
         let attempt = || async {
             match self.forwarder.live_leader(group) {
                 Some(node) => self.ask::<T>(node, inquiry.clone()).await,
@@ -46,29 +45,30 @@ impl Backups {
                 None => Err(self.no_leader(group)),
             }
         };
-        let is_transient = |error: &BackupError| matches!(error, BackupError::Unavailable(_));
 
-        self.forwarder.retry_briefly(attempt, is_transient).await
+        self.forwarder
+            .retry_briefly(attempt, OperationError::is_temporary)
+            .await
     }
 
     pub(super) async fn ask_controller<T: prost::Message + Default>(
         &self,
         inquiry: BackupInquiry,
-    ) -> Result<T, BackupError> {
+    ) -> Result<T, OperationError> {
         self.shared_destination()?;
 
         let answer: Packed = self.ask_leader(GroupId::COORDINATOR, inquiry).await?;
         Ok(answer.message().ok_or(InquiryError::Unsupported)?)
     }
 
-    fn no_leader(&self, group: GroupId) -> BackupError {
+    fn no_leader(&self, group: GroupId) -> OperationError {
         let name = self.view.name_of(group);
-        BackupError::Unavailable(format!(
+        OperationError::Unavailable(format!(
             "partition {name} has no leader: run `raftline cluster health`"
         ))
     }
 
-    async fn try_answer(&self, inquiry: BackupInquiry) -> Result<String, BackupError> {
+    async fn try_answer(&self, inquiry: BackupInquiry) -> Result<String, OperationError> {
         Ok(match inquiry {
             BackupInquiry::Create { ticket, purpose } => {
                 let response = self.own_controller()?.poll_backup(&ticket, purpose).await?;
@@ -76,22 +76,6 @@ impl Backups {
             }
             BackupInquiry::Clean { ticket } => {
                 let response = self.own_controller()?.poll_cleanup(&ticket).await?;
-                success(Packed::of_message(&response))
-            }
-            BackupInquiry::Adopt {
-                ticket,
-                accept_loss,
-            } => {
-                let response = self
-                    .own_controller()?
-                    .poll_adoption(&ticket, accept_loss)
-                    .await?;
-                success(Packed::of_message(&response))
-            }
-            BackupInquiry::Configure(request) => {
-                let request = request.message().ok_or(InquiryError::Unsupported)?;
-                let controller = self.own_controller()?;
-                let response = Box::pin(self.store_settings(&controller.survey, &request)).await?;
                 success(Packed::of_message(&response))
             }
             BackupInquiry::MarksChanged => {
@@ -141,7 +125,7 @@ impl Backups {
         })
     }
 
-    fn own_controller(&self) -> Result<Arc<Controller>, BackupError> {
+    pub(super) fn own_controller(&self) -> Result<Arc<Controller>, OperationError> {
         self.destination()?;
 
         Ok(self
@@ -153,5 +137,5 @@ impl Backups {
 }
 
 fn success(answer: impl Serialize) -> String {
-    json_text(&Ok::<_, BackupError>(answer))
+    json_text(&Ok::<_, OperationError>(answer))
 }

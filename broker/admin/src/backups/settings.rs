@@ -1,8 +1,9 @@
 //! Describes and stores the settings of backups, which override the brokers' options.
 
+use super::Backups;
 use super::limits::SETTING_MS_MAX;
 use super::survey::Survey;
-use super::{BackupError, Backups};
+use crate::OperationError;
 use raftline_proto::backup_api as api;
 use raftline_proto::backups::{BackupState, StoredSettings};
 use raftline_shard::limits::BACKUP_STATE_LEVEL;
@@ -17,7 +18,7 @@ impl Backups {
     ///
     /// # Errors
     /// Fails if this broker has no bucket.
-    pub fn settings(&self) -> Result<api::BackupSettings, BackupError> {
+    pub fn settings(&self) -> Result<api::BackupSettings, OperationError> {
         self.shared_destination()?;
 
         let state = self.tiering.backup_state();
@@ -40,16 +41,16 @@ impl Backups {
         &self,
         survey: &Survey,
         request: &api::ConfigureBackupsRequest,
-    ) -> Result<api::BackupSettings, BackupError> {
+    ) -> Result<api::BackupSettings, OperationError> {
         let level = self.view.image().feature_level;
         if level < BACKUP_STATE_LEVEL {
             let hint = upgrade_hint(BACKUP_STATE_LEVEL, level);
-            return Err(BackupError::Disabled(format!(
+            return Err(OperationError::Disabled(format!(
                 "backup settings cannot be stored yet: {hint}"
             )));
         }
         if request.interval_ms.max(request.retention_ms) > Some(SETTING_MS_MAX) {
-            return Err(BackupError::Invalid(
+            return Err(OperationError::Invalid(
                 "the interval and the retention must not exceed 100 years".to_owned(),
             ));
         }
@@ -83,7 +84,7 @@ impl Backups {
         &self,
         survey: &Survey,
         change: impl FnOnce(&mut BackupState),
-    ) -> Result<(), BackupError> {
+    ) -> Result<(), OperationError> {
         let _turn = survey.state_changes.lock().await;
         let expected = Arc::clone(&self.view.image().backups);
         let mut state = BackupState::clone(&expected);

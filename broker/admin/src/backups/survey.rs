@@ -7,21 +7,21 @@ mod adoption;
 mod comparison;
 mod warnings;
 
-use super::BackupError;
 use super::host::Host;
 use super::limits::{
     EARLY_SURVEY_INTERVAL, SEARCH_INTERVAL, SURVEY_INTERVAL, SURVEY_WAIT, UNDECIDED_TIME_MAX,
 };
-use crate::inquiry::survey::{BackupOptions, Origin, Question, Report};
-use crate::inquiry::{Inquiry, InquiryError};
-use crate::tiering::guard::COPY_ADVICE;
-use crate::tiering::status::BackupSummary;
-use crate::tiering::warnings::SurveyWarnings;
+use crate::OperationError;
 use comparison::{Answers, Comparison};
 use futures_util::future::join_all;
 use raftline_proto::backups::{BackupState, BucketId};
 use raftline_proto::ids::NodeId;
 use raftline_proto::time::Monotonic;
+use raftline_services::inquiry::survey::{BackupOptions, Origin, Question, Report};
+use raftline_services::inquiry::{Inquiry, InquiryError};
+use raftline_services::tiering::guard::COPY_ADVICE;
+use raftline_services::tiering::status::BackupSummary;
+use raftline_services::tiering::warnings::SurveyWarnings;
 use raftline_shard::limits::{BACKUP_STATE_LEVEL, TIERING_LEVEL};
 use raftline_tiering::backup::cut::{BackupHost, Interruption};
 use std::collections::BTreeSet;
@@ -115,7 +115,7 @@ impl Host<'_> {
 
     /// Locks the survey's state. A new controller continues from the metadata or, below feature level 17, from the last
     /// question of its predecessor.
-    async fn memory(&self) -> Result<MappedMutexGuard<'_, Memory>, BackupError> {
+    async fn memory(&self) -> Result<MappedMutexGuard<'_, Memory>, OperationError> {
         let mut memory = self.survey.memory.lock().await;
 
         if memory.is_none() {
@@ -231,7 +231,7 @@ impl Host<'_> {
         memory: &mut Memory,
         answers: &Answers,
         comparison: &Comparison,
-    ) -> Result<Verdict, BackupError> {
+    ) -> Result<Verdict, OperationError> {
         let image = self.service.view.image();
         let options = &mut memory.question.backup_options;
         options.retain(|node, _| image.brokers.contains_key(&NodeId(*node)));
@@ -289,7 +289,7 @@ impl Host<'_> {
         &self,
         memory: &mut Memory,
         bucket: Option<BucketId>,
-    ) -> Result<(), BackupError> {
+    ) -> Result<(), OperationError> {
         let change = |state: &mut BackupState| {
             let options = memory.question.backup_options.iter();
 

@@ -1,16 +1,17 @@
 //! Verifies the backups and the partitions' objects, for about a second per call.
 
 use super::limits::{DAMAGED_OBJECTS_MAX, POLL_WAIT, REPAIR_WAIT};
-use super::{BackupError, Backups, Destination};
-use crate::inquiry::InquiryError;
-use crate::inquiry::backups::{BackupInquiry, Packed, Purpose};
-use crate::tiering::warnings;
+use super::{Backups, Destination};
+use crate::OperationError;
 use raftline_proto::backup_api::damaged_object::Damage as ApiDamage;
 use raftline_proto::backup_api::{
     AdoptBucketResponse, DamagedObject, VerifyBucketRequest, VerifyBucketResponse, VerifyCursor,
 };
 use raftline_proto::ids::{GroupId, Offset, PartitionIndex, TopicId};
 use raftline_proto::manifest::ObjectKind;
+use raftline_services::inquiry::InquiryError;
+use raftline_services::inquiry::backups::{BackupInquiry, Packed, Purpose};
+use raftline_services::tiering::warnings;
 use raftline_shard::types::{TierAction, TierStatus};
 use raftline_tiering::archiver::{UploadError, next_offset};
 use raftline_tiering::backup::catalog::Catalog;
@@ -26,10 +27,10 @@ use tokio::time::timeout;
 
 impl Backups {
     /// Continues a verification with the backups, or with one partition.
-    pub(super) async fn verify_next(
+    pub(crate) async fn verify_next(
         &self,
         request: VerifyBucketRequest,
-    ) -> Result<VerifyBucketResponse, BackupError> {
+    ) -> Result<VerifyBucketResponse, OperationError> {
         self.shared_destination()?;
         let topics = self.select_topics(&request.topic)?;
         if request.repair && request.cursor.is_none() {
@@ -88,10 +89,10 @@ impl Backups {
     pub(super) async fn verify_here(
         &self,
         request: VerifyBucketRequest,
-    ) -> Result<VerifyBucketResponse, BackupError> {
+    ) -> Result<VerifyBucketResponse, OperationError> {
         let mut cursor = request.cursor.unwrap_or_default();
         let (group, folder) = self.locate(&cursor).ok_or_else(|| {
-            BackupError::Unavailable(format!(
+            OperationError::Unavailable(format!(
                 "topic `{}` has just changed: try again",
                 cursor.topic
             ))
@@ -171,7 +172,7 @@ impl Backups {
     }
 
     /// Gives the bucket a marker again if it was emptied while the brokers ran. Its URL is then known to be right.
-    async fn adopt_emptied_bucket(&self) -> Result<(), BackupError> {
+    async fn adopt_emptied_bucket(&self) -> Result<(), OperationError> {
         let guard = self.tiering.guard().ok_or_else(|| self.no_bucket())?;
         let mut response = AdoptBucketResponse {
             done: !guard.is_emptied().await?,
@@ -214,7 +215,7 @@ impl Backups {
         group: GroupId,
         folder: Folder,
         from: Offset,
-    ) -> Result<Option<CheckedBlock>, BackupError> {
+    ) -> Result<Option<CheckedBlock>, OperationError> {
         let source = self.tiering.chunks().ok_or_else(|| self.no_bucket())?;
         let remote = RemoteLog {
             source: &source,
@@ -265,7 +266,7 @@ impl Backups {
     }
 
     /// Takes a backup that shares no manifest, and returns the keys of its damaged objects.
-    async fn new_backups_losses(&self) -> Result<Vec<String>, BackupError> {
+    async fn new_backups_losses(&self) -> Result<Vec<String>, OperationError> {
         self.create_and_wait(Purpose::Repair).await?;
 
         let Destination {
@@ -285,7 +286,7 @@ impl Backups {
     async fn verify_backups(
         &self,
         cursor: &VerifyCursor,
-    ) -> Result<VerifyBucketResponse, BackupError> {
+    ) -> Result<VerifyBucketResponse, OperationError> {
         // Released clients return only the cursor's known fields, so its numbers hold the ticket.
         let ticket = format!("{:016x}-{}", cursor.end_offset, cursor.offset);
         let (ticket, report) = self.inspections.poll(&ticket, Purpose::Request).await?;

@@ -3,13 +3,13 @@
 use super::descriptions::ids;
 use super::limits::ACTIONS_AT_ONCE;
 use super::{BalancerService, texts};
-use crate::audit::{self, AuditedChange, changes};
-use crate::request::{BROKERS, RequestContext};
 use futures_util::future::join_all;
 use raftline_balancer::Action;
 use raftline_balancer::plan::Move;
 use raftline_common::log_fields::comma_separated;
 use raftline_proto::balancer::MoveReason;
+use raftline_services::audit::{self, AuditedChange, changes};
+use raftline_services::request::{BROKERS, RequestContext};
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -94,7 +94,7 @@ pub(super) fn pause(pause: &Pause) -> api::Pause {
 }
 
 /// Removes the topic names that a client may not see. An obstacle's text names its topic too.
-pub(super) fn hide_topics<'a>(
+pub(crate) fn hide_topics<'a>(
     moves: impl IntoIterator<Item = &'a mut api::Move>,
     obstacles: &mut [api::Obstacle],
     may_see: impl Fn(&str) -> bool,

@@ -1,7 +1,8 @@
 //! Runs one [`Balancer`] for each term in which this broker is the controller.
 
+use super::BalancerService;
 use super::limits::CONFIRMATION_RETRY_PAUSE;
-use super::{BalancerError, BalancerService};
+use crate::OperationError;
 use parking_lot::Mutex;
 use raftline_balancer::report::Reports;
 use raftline_balancer::status::Status;
@@ -38,11 +39,11 @@ impl BalancerService {
         self.own_driver().ok().map(|driver| driver.status())
     }
 
-    pub(super) fn own_driver(&self) -> Result<Arc<Driver>, BalancerError> {
+    pub(super) fn own_driver(&self) -> Result<Arc<Driver>, OperationError> {
         self.driver
             .lock()
             .clone()
-            .ok_or_else(BalancerError::no_controller)
+            .ok_or_else(crate::dispatch::no_controller)
     }
 
     pub(super) async fn follow_terms(self: &Arc<Self>) {

@@ -22,6 +22,3 @@ pub(super) const PLAN_MOVES_MAX: usize = 25_000;
 
 /// The moves in a description, and the obstacles in any response.
 pub(super) const LISTED_MAX: usize = 1000;
-
-/// Kafka's limit. A longer name is not forwarded to the controller.
-pub(super) const TOPIC_NAME_BYTES_MAX: usize = 249;

@@ -1,10 +1,6 @@
 //! Measures this broker's load. It only reads counters and sizes, so idle Raft groups and state machines stay idle.
 
 use super::BalancerService;
-use crate::host::{self, DiskUsage};
-use crate::local_node::LocalNode;
-use crate::machines::monitor::MachineMonitor;
-use crate::partitions::Partitions;
 use parking_lot::Mutex;
 use raftline_balancer::meter::TrafficMeter;
 use raftline_balancer::report::{LoadReport, ReplicaLoad, SlotLoad, Traffic, Usage};
@@ -12,6 +8,10 @@ use raftline_engine::threads::handle::Shards;
 use raftline_identity::Identity;
 use raftline_proto::ids::{GroupId, NodeId};
 use raftline_raft::types::Role;
+use raftline_services::host::{self, DiskUsage};
+use raftline_services::local_node::LocalNode;
+use raftline_services::machines::monitor::MachineMonitor;
+use raftline_services::partitions::Partitions;
 use raftline_shard::limits::FEATURE_LEVEL_MAX;
 use raftline_shard::types::{FreeCapacity, Headroom};
 use raftline_tables::tables::MemoryBudget;

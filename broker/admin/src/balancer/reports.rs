@@ -3,11 +3,13 @@
 use super::BalancerService;
 use super::driver::Driver;
 use super::limits::FRESH_REPORTS_WAIT;
-use crate::inquiry::balancer::{BalancerInquiry, LoadAnswer};
-use crate::limits::FORWARD_TIMEOUT;
+use crate::OperationError;
 use futures_util::future::join_all;
 use raftline_balancer::report::LoadReport;
 use raftline_proto::ids::NodeId;
+use raftline_services::inquiry::Inquiry;
+use raftline_services::inquiry::balancer::{BalancerInquiry, LoadAnswer};
+use raftline_services::limits::FORWARD_TIMEOUT;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -68,7 +70,10 @@ impl BalancerService {
 
     /// Stores a broker's report. Returns false if it sends none, as an older release does.
     async fn fetch_report(&self, driver: &Driver, node: NodeId, wait: Duration) -> bool {
-        let request = self.ask::<LoadAnswer>(node, BalancerInquiry::Load);
+        let request = self.forwarder.ask_service::<LoadAnswer, OperationError>(
+            node,
+            Inquiry::Balancer(BalancerInquiry::Load),
+        );
         let Ok(Ok(answer)) = timeout(wait, request).await else {
             return false;
         };

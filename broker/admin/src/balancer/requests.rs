@@ -1,12 +1,9 @@
 //! Answers operators' requests on the controller's broker.
 
+use super::BalancerService;
 use super::descriptions::{self, ids};
 use super::limits::{QUEUE_WAIT, UPDATE_ATTEMPTS};
-use super::{BalancerError, BalancerService};
-use crate::inquiry::backups::Packed;
-use crate::inquiry::balancer::{BalancerInquiry, LoadAnswer};
-use crate::inquiry::{InquiryError, json_text};
-use futures_util::future::BoxFuture;
+use crate::OperationError;
 use raftline_balancer::plan::Task;
 use raftline_balancer::status::RebalanceState;
 use raftline_proto::balancer::{BalancerSettings, BalancerState};
@@ -23,24 +20,11 @@ use tokio::sync::{Mutex, MutexGuard};
 use tokio::time::timeout;
 
 impl BalancerService {
-    /// Answers a query with JSON.
-    pub(crate) fn answer(&self, inquiry: BalancerInquiry) -> BoxFuture<'_, String> {
-        Box::pin(async move {
-            match inquiry {
-                BalancerInquiry::Load => json_text(&Ok::<_, BalancerError>(LoadAnswer::from(
-                    self.own_report().await,
-                ))),
-                BalancerInquiry::Describe(request) => packed(self.describe_here(&request)),
-                BalancerInquiry::Plan(request) => packed(self.plan_here(&request).await),
-                BalancerInquiry::Start => packed(self.start_here().await),
-                BalancerInquiry::Cancel => packed(self.cancel_here().await),
-                BalancerInquiry::Configure(request) => packed(self.configure_here(&request).await),
-            }
-        })
-    }
-
-    fn describe_here(&self, request: &Packed) -> Result<api::DescribeResponse, BalancerError> {
-        let request: api::DescribeRequest = request.message().ok_or(InquiryError::Unsupported)?;
+    /// Returns the balancer's settings and progress.
+    pub(crate) async fn describe(
+        &self,
+        request: api::DescribeRequest,
+    ) -> Result<api::DescribeResponse, OperationError> {
         let driver = self.own_driver()?;
 
         // The metadata is read first, so that the status includes the end of a rebalance that it shows as ended.
@@ -54,8 +38,11 @@ impl BalancerService {
         ))
     }
 
-    async fn plan_here(&self, request: &Packed) -> Result<api::PlanResponse, BalancerError> {
-        let request: api::PlanRequest = request.message().ok_or(InquiryError::Unsupported)?;
+    /// Returns the moves for a task.
+    pub(crate) async fn plan(
+        &self,
+        request: api::PlanRequest,
+    ) -> Result<api::PlanResponse, OperationError> {
         let driver = self.own_driver()?;
         let task = task(&request, &self.view.image())?;
 
@@ -70,7 +57,8 @@ impl BalancerService {
         Ok(preview.await)
     }
 
-    async fn start_here(&self) -> Result<api::StartResponse, BalancerError> {
+    /// Requests a rebalance, unless one is already requested.
+    pub(crate) async fn start(&self) -> Result<api::StartResponse, OperationError> {
         let driver = self.own_driver()?;
         self.refresh_reports(&driver).await;
 
@@ -92,7 +80,8 @@ impl BalancerService {
         })
     }
 
-    async fn cancel_here(&self) -> Result<api::CancelResponse, BalancerError> {
+    /// Cancels the rebalance, and delays the automatic mode for one cooldown.
+    pub(crate) async fn cancel(&self) -> Result<api::CancelResponse, OperationError> {
         let status = self.own_driver()?.status();
         let is_running = status
             .rebalance
@@ -116,12 +105,11 @@ impl BalancerService {
         })
     }
 
-    async fn configure_here(
+    /// Changes the settings and the drained brokers.
+    pub(crate) async fn configure(
         &self,
-        request: &Packed,
-    ) -> Result<api::ConfigureResponse, BalancerError> {
-        let request: api::ConfigureRequest = request.message().ok_or(InquiryError::Unsupported)?;
-
+        request: api::ConfigureRequest,
+    ) -> Result<api::ConfigureResponse, OperationError> {
         self.update(|state| configure(state, &request, &self.view.image()))
             .await?;
         let changes = changed_fields(&request);
@@ -138,7 +126,7 @@ impl BalancerService {
     async fn update(
         &self,
         change: impl Fn(&mut BalancerState),
-    ) -> Result<BalancerState, BalancerError> {
+    ) -> Result<BalancerState, OperationError> {
         let driver = self.own_driver()?;
         check_level(self.view.image().feature_level)?;
         let _turn = take_turn(&driver.updates).await?;
@@ -167,7 +155,7 @@ impl BalancerService {
 }
 
 /// Returns the fields that a request sets, for the audit log.
-pub(super) fn changed_fields(request: &api::ConfigureRequest) -> Value {
+pub(crate) fn changed_fields(request: &api::ConfigureRequest) -> Value {
     let fields = [
         ("automatic", json!(request.automatic)),
         ("report_interval_ms", json!(request.report_interval_ms)),
@@ -216,38 +204,38 @@ fn configure(state: &mut BalancerState, request: &api::ConfigureRequest, image: 
         .retain(|node| Some(node.0) != request.unmark_drained && image.brokers.contains_key(node));
 }
 
-fn task(request: &api::PlanRequest, image: &MetadataImage) -> Result<Task, BalancerError> {
+fn task(request: &api::PlanRequest, image: &MetadataImage) -> Result<Task, OperationError> {
     let node = NodeId(request.broker);
     let topic = &request.topic;
 
     match TaskKind::try_from(request.task) {
         Ok(TaskKind::Unspecified | TaskKind::Rebalance) => Ok(Task::Rebalance),
-        Ok(TaskKind::Add) if !image.brokers.contains_key(&node) => Err(BalancerError::NotFound(
+        Ok(TaskKind::Add) if !image.brokers.contains_key(&node) => Err(OperationError::NotFound(
             format!("broker {node} is not in the cluster"),
         )),
         Ok(TaskKind::Add) => Ok(Task::Add(node)),
         Ok(TaskKind::Drain) => Ok(Task::Drain(node)),
         Ok(TaskKind::Replicate) if image.topics.named(topic).is_none() => Err(
-            BalancerError::NotFound(format!("topic {topic} does not exist")),
+            OperationError::NotFound(format!("topic {topic} does not exist")),
         ),
-        Ok(TaskKind::Replicate) if request.replicas == 0 => Err(BalancerError::Invalid(
+        Ok(TaskKind::Replicate) if request.replicas == 0 => Err(OperationError::Invalid(
             "a partition needs at least one replica".to_owned(),
         )),
         Ok(TaskKind::Replicate) => Ok(Task::Replicate {
             topic: topic.clone(),
             count: request.replicas as usize,
         }),
-        Err(_) => Err(BalancerError::Invalid(format!(
+        Err(_) => Err(OperationError::Invalid(format!(
             "the controller does not know task {}",
             request.task
         ))),
     }
 }
 
-fn check_level(level: u32) -> Result<(), BalancerError> {
+fn check_level(level: u32) -> Result<(), OperationError> {
     if level < BALANCER_LEVEL {
         let hint = upgrade_hint(BALANCER_LEVEL, level);
-        return Err(BalancerError::Disabled(format!(
+        return Err(OperationError::Disabled(format!(
             "the balancer is not available yet: {hint}"
         )));
     }
@@ -255,16 +243,12 @@ fn check_level(level: u32) -> Result<(), BalancerError> {
     Ok(())
 }
 
-async fn take_turn(queue: &Mutex<()>) -> Result<MutexGuard<'_, ()>, BalancerError> {
+async fn take_turn(queue: &Mutex<()>) -> Result<MutexGuard<'_, ()>, OperationError> {
     timeout(QUEUE_WAIT, queue.lock()).await.map_err(|_| busy())
 }
 
-fn busy() -> BalancerError {
-    BalancerError::Unavailable("the balancer is busy with other requests: try again".to_owned())
-}
-
-fn packed(result: Result<impl prost::Message, BalancerError>) -> String {
-    json_text(&result.map(|response| Packed::of_message(&response)))
+fn busy() -> OperationError {
+    OperationError::Unavailable("the balancer is busy with other requests: try again".to_owned())
 }
 
 #[cfg(test)]
@@ -275,7 +259,7 @@ mod tests {
     fn changes_need_the_feature_level() {
         assert!(matches!(
             check_level(BALANCER_LEVEL - 1),
-            Err(BalancerError::Disabled(_))
+            Err(OperationError::Disabled(_))
         ));
         assert_eq!(check_level(BALANCER_LEVEL), Ok(()));
     }

@@ -1,9 +1,10 @@
 //! A short-lived cache that all console pages share. Its answers do not depend on the user: permissions are applied
 //! when a page is built from them.
 
-use crate::limits::{SHARED_AGE_MAX, STREAMS_MAX};
+use crate::limits::SHARED_AGE_MAX;
 use parking_lot::Mutex;
 use raftline_proto::time::Monotonic;
+use raftline_services::limits::STREAMS_MAX;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,15 +1,15 @@
 //! Reads a few batches from several partitions in one request between brokers, for the console's message browser.
 
 use super::Inspection;
-use crate::broker_liveness::PARTITIONS_AT_ONCE;
-use crate::inquiry::BrowseFrom;
 use crate::limits::{BROWSED_BYTES, EXCERPTS_MAX, RECORD_BYTES_GUESS};
-use crate::partitions::{Fetch, FoundOffset};
 use bytes::Bytes;
 use raftline_proto::batch::BatchHeader;
 use raftline_proto::ids::{GroupId, Offset};
 use raftline_proto::time::Timestamp;
 use raftline_proto::transactions::Isolation;
+use raftline_services::broker_liveness::PARTITIONS_AT_ONCE;
+use raftline_services::inquiry::BrowseFrom;
+use raftline_services::partitions::{Fetch, FoundOffset};
 use raftline_shard::types::{FetchError, OffsetQuery, ServedBy};
 use serde::{Deserialize, Serialize};
 use std::ops::Range;

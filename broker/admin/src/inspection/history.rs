@@ -2,16 +2,16 @@
 //! It also keeps copies of the other brokers' samples, so that a broker's history outlives that broker.
 
 use super::Inspection;
-use super::documents::{BrokerHistory, HistorySample};
-use crate::groups::GroupCoordinators;
-use crate::inquiry::Inquiry;
 use crate::metrics::groups::lags;
-use crate::partitions::traffic::Volume;
-use crate::replicas::ReplicaQueries;
 use raftline_coordinators::consumer_groups::types::ListGroups;
 use raftline_engine::telemetry::counters::DistributionSnapshot;
 use raftline_proto::ids::{NodeId, TopicId};
 use raftline_proto::time::Monotonic;
+use raftline_services::groups::GroupCoordinators;
+use raftline_services::inquiry::Inquiry;
+use raftline_services::inquiry::documents::{BrokerHistory, HistorySample};
+use raftline_services::partitions::traffic::Volume;
+use raftline_services::replicas::ReplicaQueries;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
@@ -126,7 +126,10 @@ impl Inspection {
     /// Updates the copies of all brokers' samples, and returns the brokers that answered.
     async fn copy_histories(self: &Arc<Self>, inquiry: &Inquiry) -> Vec<NodeId> {
         let nodes: Vec<_> = self.view.image().brokers.keys().copied().collect();
-        let answers = self.inquire_all::<Vec<HistorySample>>(nodes, inquiry).await;
+        let answers = self
+            .forwarder
+            .inquire_all::<Vec<HistorySample>>(nodes, inquiry)
+            .await;
 
         let mut history = self.history.lock();
         history.expire_copies(self.clock.now().wall.0 / 1000);

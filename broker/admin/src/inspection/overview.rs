@@ -2,16 +2,16 @@
 
 use super::Inspection;
 use super::answer_cache::RecentAnswers;
-use super::documents::{BrokerOverview, BrokerReport, ClusterOverview};
-use crate::broker_liveness::PARTITIONS_AT_ONCE;
-use crate::host;
-use crate::inquiry::InquiryError;
-use crate::inquiry::{Inquiry, json_text};
 use crate::limits::VERDICT_AGE_MAX;
 use futures_util::FutureExt as _;
 use raftline_engine::view::TROUBLE_KEPT;
 use raftline_proto::ids::{GroupId, NodeId};
 use raftline_proto::time::Monotonic;
+use raftline_services::broker_liveness::PARTITIONS_AT_ONCE;
+use raftline_services::host;
+use raftline_services::inquiry::InquiryError;
+use raftline_services::inquiry::documents::{BrokerOverview, BrokerReport, ClusterOverview};
+use raftline_services::inquiry::{Inquiry, json_text};
 use raftline_shard::controller::broker_configs::{is_cordoned, leader_priority};
 use raftline_shard::image::TopicImage;
 use std::collections::BTreeMap;
@@ -83,6 +83,7 @@ impl Inspection {
         let image = self.view.image();
         let nodes: Vec<NodeId> = image.brokers.keys().copied().collect();
         let reports = self
+            .forwarder
             .inquire_all::<BrokerReport>(nodes, &Inquiry::Broker)
             .await;
         let counts = self

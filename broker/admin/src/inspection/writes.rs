@@ -2,10 +2,6 @@
 //! as a Kafka client can, so the broker that authorised the request forwards it.
 
 use super::Inspection;
-use crate::limits::FORWARD_TIMEOUT;
-use crate::partitions::{Append, ReplySink, Writable, produced};
-use crate::request::Arrival;
-use crate::transactions::{Refusal, TransactionVersion, TransactionalSender};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -15,6 +11,10 @@ use raftline_proto::batch;
 use raftline_proto::entry::BatchInfo;
 use raftline_proto::ids::{GroupId, Offset};
 use raftline_proto::transactions::Producer;
+use raftline_services::limits::FORWARD_TIMEOUT;
+use raftline_services::partitions::{Append, ReplySink, Writable, produced};
+use raftline_services::request::Arrival;
+use raftline_services::transactions::{Refusal, TransactionVersion, TransactionalSender};
 use raftline_shard::image::TopicImage;
 use raftline_shard::types::{DeleteError, DeleteUpTo, Durability, Precondition, ProduceError};
 use serde::{Deserialize, Serialize};

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 
 impl Metrics {
     pub(super) fn gather_applications(&self, found: &mut SampleSet) {
-        let applications = &self.sources.applications;
+        let applications = &self.broker.applications;
         found.set(
             "raftline_machine_stopped_replicas",
             applications.stopped.read().len() as u64,

@@ -7,7 +7,7 @@ use raftline_proto::balancer::MoveReason::{Disk, Fill, LostReplica, Memory, Rack
 
 impl Metrics {
     pub(super) fn gather_balancer(&self, found: &mut SampleSet) {
-        let balancer = &self.sources.balancer;
+        let balancer = &self.balancer;
 
         let status = balancer.status().unwrap_or_default();
         let moves = status

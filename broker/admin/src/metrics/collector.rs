@@ -2,13 +2,13 @@
 
 use super::table::{METRICS, MetricKey};
 use super::{Metrics, Sample, SampleValue, WORKS};
-use crate::admission::request_metrics::API_LABELS;
-use crate::host;
-use crate::limits;
-use crate::replicas::ReplicaReport;
 use raftline_engine::telemetry::counters::{Distribution, DistributionSnapshot};
 use raftline_proto::ids::GroupId;
 use raftline_raft::types::Role;
+use raftline_services::admission::request_metrics::API_LABELS;
+use raftline_services::host;
+use raftline_services::limits;
+use raftline_services::replicas::ReplicaReport;
 use raftline_shard::types::ShardAlarm;
 use std::collections::BTreeMap;
 
@@ -94,7 +94,7 @@ impl Metrics {
 
     fn gather_cluster(&self, found: &mut SampleSet) {
         let image = self.view.image();
-        let outlook = self.sources.liveness.snapshot();
+        let outlook = self.broker.liveness.snapshot();
         found.by("raftline_build_info", env!("CARGO_PKG_VERSION"), 1);
 
         let up = image
@@ -114,10 +114,7 @@ impl Metrics {
             .leader(GroupId::COORDINATOR)
             .is_some_and(|known| known.role == Role::Leader);
         found.set("raftline_coordinator_leader", leads.into());
-        found.set(
-            "raftline_ready",
-            self.sources.health.not_ready().is_empty().into(),
-        );
+        found.set("raftline_ready", self.health.not_ready().is_empty().into());
 
         found.set("raftline_feature_level", image.feature_level.into());
         let schemas = &image.schemas;
@@ -136,7 +133,7 @@ impl Metrics {
 
     async fn gather_followers(&self, found: &mut SampleSet) {
         for group in self.view.counts.most_behind(LAGGING_MAX) {
-            let ReplicaReport::Open(led) = self.sources.replicas.report(group).await else {
+            let ReplicaReport::Open(led) = self.broker.replicas.report(group).await else {
                 continue;
             };
 
@@ -181,7 +178,7 @@ impl Metrics {
 
     fn gather_security(&self, found: &mut SampleSet) {
         for (file, at) in self
-            .sources
+            .broker
             .security
             .certificates
             .iter()
@@ -194,8 +191,8 @@ impl Metrics {
             );
         }
 
-        let logins = &self.sources.admission.logins;
-        let quotas = &self.sources.admission.quotas;
+        let logins = &self.broker.admission.logins;
+        let quotas = &self.broker.admission.quotas;
         found.by("raftline_logins", "accepted", logins.accepted.get());
         found.by("raftline_logins", "failed", logins.failed.get());
         found.set("raftline_passwords_hashed", logins.passwords_hashed.get());
@@ -214,22 +211,19 @@ impl Metrics {
 
         found.set(
             "raftline_quota_connections_closed",
-            self.sources.admission.connections.refused.get(),
+            self.broker.admission.connections.refused.get(),
         );
-        found.count(
-            "raftline_audit_events_waiting",
-            self.sources.audit.waiting(),
-        );
+        found.count("raftline_audit_events_waiting", self.broker.audit.waiting());
 
         found.set(
             "raftline_audit_events_dropped",
-            self.sources.audit.dropped.get(),
+            self.broker.audit.dropped.get(),
         );
     }
 
     fn gather_requests(&self, found: &mut SampleSet) {
         let mut by_work: BTreeMap<[&str; 2], DistributionSnapshot> = BTreeMap::new();
-        for counts in self.sources.admission.metrics.apis.iter() {
+        for counts in self.broker.admission.metrics.apis.iter() {
             let door = API_LABELS[counts.api_index];
             let times = counts.times.snapshot();
             let work = WORKS
@@ -262,14 +256,11 @@ impl Metrics {
             );
         }
 
-        for (door, denied) in API_LABELS
-            .iter()
-            .zip(&self.sources.admission.metrics.denied)
-        {
+        for (door, denied) in API_LABELS.iter().zip(&self.broker.admission.metrics.denied) {
             found.by("raftline_requests_denied", door, denied.get());
         }
 
-        for (door, places) in self.sources.slots.by_api() {
+        for (door, places) in self.broker.slots.by_api() {
             found.by("raftline_connections", door, places.taken() as u64);
             found.by("raftline_connections_max", door, places.count() as u64);
             found.by("raftline_connections_refused", door, places.refused());
@@ -277,7 +268,7 @@ impl Metrics {
     }
 
     fn gather_budgets(&self, found: &mut SampleSet) {
-        let budgets = &self.sources.budgets;
+        let budgets = &self.broker.budgets;
         for (name, permits, bytes_max, permit_bytes) in [
             ("produce", &budgets.produce, budgets.sizes.produce, 1024),
             (

@@ -2,21 +2,21 @@
 
 use super::Metrics;
 use super::collector::{OTHERS, SampleSet};
-use crate::groups::GroupCoordinators;
-use crate::limits;
-use crate::replicas::ReplicaQueries;
 use raftline_coordinators::consumer_groups::types::{
     GroupListing, GroupRequest, GroupResponse, ListGroups, OffsetFetch,
 };
 use raftline_engine::view::NodeView;
 use raftline_machines::machine::Freshness;
 use raftline_proto::ids::GroupId;
+use raftline_services::groups::GroupCoordinators;
+use raftline_services::limits;
+use raftline_services::replicas::ReplicaQueries;
 use std::collections::HashSet;
 
 impl Metrics {
     pub(super) async fn gather_groups(&self, found: &mut SampleSet) {
         let (here, _) = self
-            .sources
+            .broker
             .groups
             .list(&ListGroups {
                 states: Vec::new(),
@@ -26,7 +26,7 @@ impl Metrics {
         found.count("raftline_groups", here.groups.len());
 
         let (busiest, others) =
-            self.sources
+            self.broker
                 .groups
                 .commits
                 .busiest(here.groups, self.series_max, OTHERS);
@@ -40,7 +40,7 @@ impl Metrics {
             found.by("raftline_group_lag_records", group, lag);
         }
 
-        if others.len() <= limits::OTHER_LAGS_MAX {
+        if others.len() <= crate::limits::OTHER_LAGS_MAX {
             let lags = self.lags(&others).await;
             found.by(
                 "raftline_group_lag_records",
@@ -53,8 +53,8 @@ impl Metrics {
     async fn lags<'g>(&self, groups: &'g [GroupListing]) -> Vec<(&'g str, u64)> {
         lags(
             &self.view,
-            &self.sources.groups,
-            &self.sources.replicas,
+            &self.broker.groups,
+            &self.broker.replicas,
             groups,
         )
         .await

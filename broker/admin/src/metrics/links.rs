@@ -17,8 +17,8 @@ struct Totals {
 
 impl Metrics {
     pub(super) fn gather_links(&self, found: &mut SampleSet) {
-        let summary = self.sources.links.summary(None);
-        let copied = self.sources.links.progress.copied_bytes();
+        let summary = self.links.summary(None);
+        let copied = self.links.progress.copied_bytes();
         let now = self.clock.now().wall;
 
         let mut links: BTreeMap<&str, Totals> = BTreeMap::new();

@@ -2,9 +2,10 @@
 
 use super::Metrics;
 use super::collector::{OTHERS, SampleSet};
-use crate::limits::{SHARE_CALLS_AT_ONCE, SHARE_METRICS_WAIT};
-use crate::shares::PartitionStatus;
+use crate::limits::SHARE_METRICS_WAIT;
 use futures_util::{StreamExt, stream};
+use raftline_services::limits::SHARE_CALLS_AT_ONCE;
+use raftline_services::shares::PartitionStatus;
 use std::cmp::Reverse;
 use std::sync::atomic::Ordering::Relaxed;
 use tokio::time::timeout;
@@ -21,8 +22,8 @@ const GAUGES: [&str; 6] = [
 
 impl Metrics {
     pub(super) async fn gather_shares(&self, found: &mut SampleSet) {
-        let shares = &self.sources.shares;
-        let counts = &self.sources.shares.counts;
+        let shares = &self.broker.shares;
+        let counts = &self.broker.shares.counts;
         for (event, count) in [
             ("acquired", &counts.acquired),
             ("accepted", &counts.accepted),
@@ -73,8 +74,8 @@ impl Metrics {
     }
 
     async fn share_gauges(&self, group: String) -> Option<(String, [u64; GAUGES.len()])> {
-        let description = self.sources.shares.describe(&group).await.ok()?;
-        let statuses = self.sources.shares.statuses(&description).await;
+        let description = self.broker.shares.describe(&group).await.ok()?;
+        let statuses = self.broker.shares.statuses(&description).await;
         let now = self.clock.now().wall;
         let sum = |count: fn(&PartitionStatus) -> u32| {
             statuses.iter().map(|status| u64::from(count(status))).sum()

@@ -2,11 +2,11 @@
 
 use super::Metrics;
 use super::collector::SampleSet;
-use crate::limits;
+use raftline_services::limits;
 
 impl Metrics {
     pub(super) async fn gather_tables(&self, found: &mut SampleSet) {
-        let tables = &self.sources.tables;
+        let tables = &self.broker.tables;
         found.set(
             "raftline_tables_memory_used_bytes",
             tables.memory.used_bytes(),

@@ -3,13 +3,13 @@
 
 use super::Metrics;
 use super::collector::SampleSet;
-use crate::tiering::status::UploadStatus;
+use raftline_services::tiering::status::UploadStatus;
 
 impl Metrics {
     pub(super) fn gather_tiering(&self, found: &mut SampleSet) {
         self.gather_backups(found);
 
-        let tiering = &self.sources.tiering;
+        let tiering = &self.broker.tiering;
         let Some(store) = &tiering.store else { return };
 
         for (operation, meter) in store.meters.by_operation() {
@@ -60,7 +60,7 @@ impl Metrics {
     }
 
     fn gather_backups(&self, found: &mut SampleSet) {
-        let tiering = &self.sources.tiering;
+        let tiering = &self.broker.tiering;
         let summary = tiering.backup_summary();
 
         if let Some(summary) = &summary {

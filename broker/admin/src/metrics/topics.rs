@@ -2,14 +2,14 @@
 
 use super::collector::{OTHERS, SampleSet};
 use super::{Metrics, SampleValue};
-use crate::broker_liveness::PARTITIONS_AT_ONCE;
 use raftline_proto::ids::GroupId;
+use raftline_services::broker_liveness::PARTITIONS_AT_ONCE;
 use std::cmp::Reverse;
 
 impl Metrics {
     pub(super) async fn gather_partitions(&self, found: &mut SampleSet) {
         let image = self.view.image();
-        let outlook = self.sources.liveness.snapshot();
+        let outlook = self.broker.liveness.snapshot();
         let own = self.identity.node();
         let mut topics = Vec::with_capacity(image.topics.len());
         let mut partitions = 0;
@@ -82,7 +82,7 @@ impl Metrics {
         // Lock before reading the counters, so that an older reading cannot be applied after a newer one.
         let mut shares = self.shares.lock();
         let (busiest, others) = shares.of(
-            self.sources.partitions.traffic.by_topic(&image),
+            self.broker.partitions.traffic.by_topic(&image),
             self.series_max,
         );
 
@@ -103,7 +103,7 @@ impl Metrics {
             }
         }
 
-        let latencies = self.sources.partitions.traffic.latencies.read();
+        let latencies = self.broker.partitions.traffic.latencies.read();
         for (topic, latency) in busiest
             .iter()
             .filter_map(|(id, _)| image.topics.get(*id).zip(latencies.get(id)))
@@ -162,7 +162,7 @@ impl Metrics {
         found.budget(
             "reads",
             shards.iter().map(|it| it.read_and_held).max().unwrap_or(0),
-            self.sources.budgets.sizes.reads as u64,
+            self.broker.budgets.sizes.reads as u64,
         );
     }
 

@@ -1,7 +1,7 @@
 //! Splits the traffic counters into series for the busiest topics and one series for all others.
 
-use crate::partitions::traffic::Volume;
 use raftline_proto::ids::TopicId;
+use raftline_services::partitions::traffic::Volume;
 use std::collections::BTreeMap;
 
 /// The traffic totals that earlier scrapes have reported. Each scrape adds only a topic's new traffic, either to the

@@ -2,16 +2,16 @@
 
 use super::Metrics;
 use super::collector::SampleSet;
-use crate::limits;
 use raftline_proto::ids::GroupId;
 use raftline_proto::time::Monotonic;
+use raftline_services::limits;
 use raftline_shard::image::MetadataImage;
 use std::cmp::Reverse;
 use std::sync::atomic::Ordering::Relaxed;
 
 impl Metrics {
     pub(super) async fn gather_transactions(&self, found: &mut SampleSet) {
-        let transactions = &self.sources.transactions;
+        let transactions = &self.broker.transactions;
         let counts = &transactions.counts;
         for (outcome, count) in [
             ("commit", &counts.committed),

@@ -1,7 +1,8 @@
 //! The gRPC handlers that list and change users, ACLs, quotas and table bindings, and the handler that tests whether
 //! the ACLs allow an operation.
 
-use super::{Broker, errors};
+use crate::api_errors as errors;
+use crate::table::Call;
 use raftline_config::security::AclMode;
 use raftline_proto::access::{
     AccessRecord, Acl, Operation, QuotaRate, Resource, ResourceType, ScramMechanism,
@@ -9,13 +10,15 @@ use raftline_proto::access::{
 use raftline_proto::api::{self as pb, AdminReply, Error, ErrorCode};
 use raftline_proto::table_binding::{TableApi, TableBinding};
 use raftline_services::admission::permissions::AclDecision;
+use raftline_services::broker::Broker;
 use raftline_services::cluster::access::credential;
 use raftline_services::request::RequestContext;
 use std::collections::BTreeMap;
 
 pub(crate) async fn list_users(
-    broker: &Broker,
-    context: &RequestContext,
+    Call {
+        broker, context, ..
+    }: Call<'_>,
     _: pb::ListUsersRequest,
 ) -> Result<pb::ListUsersReply, Error> {
     let mut users: BTreeMap<String, BTreeMap<String, u32>> = BTreeMap::new();
@@ -42,8 +45,9 @@ pub(crate) async fn list_users(
 }
 
 pub(crate) async fn set_user(
-    broker: &Broker,
-    context: &RequestContext,
+    Call {
+        broker, context, ..
+    }: Call<'_>,
     mut request: pb::SetUserRequest,
 ) -> Result<AdminReply, Error> {
     broker
@@ -74,8 +78,9 @@ pub(crate) async fn set_user(
 }
 
 pub(crate) async fn list_acls(
-    broker: &Broker,
-    context: &RequestContext,
+    Call {
+        broker, context, ..
+    }: Call<'_>,
     _: pb::ListAclsRequest,
 ) -> Result<pb::ListAclsReply, Error> {
     let acls = broker
@@ -96,8 +101,9 @@ pub(crate) async fn list_acls(
 }
 
 pub(crate) async fn alter_acls(
-    broker: &Broker,
-    context: &RequestContext,
+    Call {
+        broker, context, ..
+    }: Call<'_>,
     request: pb::AlterAclsRequest,
 ) -> Result<AdminReply, Error> {
     let created = request
@@ -113,8 +119,9 @@ pub(crate) async fn alter_acls(
 }
 
 pub(crate) async fn test_acl(
-    broker: &Broker,
-    context: &RequestContext,
+    Call {
+        broker, context, ..
+    }: Call<'_>,
     request: pb::TestAclRequest,
 ) -> Result<pb::TestAclReply, Error> {
     let operation =
@@ -167,8 +174,9 @@ pub(crate) async fn test_acl(
 }
 
 pub(crate) async fn list_quotas(
-    broker: &Broker,
-    context: &RequestContext,
+    Call {
+        broker, context, ..
+    }: Call<'_>,
     _: pb::ListQuotasRequest,
 ) -> Result<pb::ListQuotasReply, Error> {
     let access = broker
@@ -192,8 +200,9 @@ pub(crate) async fn list_quotas(
 }
 
 pub(crate) async fn alter_quotas(
-    broker: &Broker,
-    context: &RequestContext,
+    Call {
+        broker, context, ..
+    }: Call<'_>,
     request: pb::AlterQuotasRequest,
 ) -> Result<AdminReply, Error> {
     let changes = request.quotas.iter().map(|quota| {
@@ -208,8 +217,9 @@ pub(crate) async fn alter_quotas(
 }
 
 pub(crate) async fn list_table_bindings(
-    broker: &Broker,
-    context: &RequestContext,
+    Call {
+        broker, context, ..
+    }: Call<'_>,
     _: pb::ListTableBindingsRequest,
 ) -> Result<pb::ListTableBindingsReply, Error> {
     let access = broker
@@ -230,8 +240,9 @@ pub(crate) async fn list_table_bindings(
 }
 
 pub(crate) async fn bind_table(
-    broker: &Broker,
-    context: &RequestContext,
+    Call {
+        broker, context, ..
+    }: Call<'_>,
     request: pb::TableBinding,
 ) -> Result<AdminReply, Error> {
     let api =

@@ -1,25 +1,27 @@
 //! Administrative requests, translated into controller commands.
 
-use super::{Broker, errors};
+use crate::api_errors as errors;
+use crate::table::Call;
 use raftline_proto::api;
 use raftline_proto::api::{
     AddPartitionsRequest, AdminReply, AlterTopicRequest, CordonBrokerRequest, CountVotersRequest,
     CreateTopicReply, CreateTopicRequest, DeleteTopicRequest, Error, ErrorCode,
-    FinalizeUpgradeReply, FinalizeUpgradeRequest, InitProducerReply, MovePartitionRequest,
-    PrioritizeBrokerRequest, RecoverMetadataRequest, RecoverPartitionRequest, RemoveBrokerRequest,
-    Replicas, SnapshotMetadataRequest,
+    FinalizeUpgradeReply, FinalizeUpgradeRequest, MovePartitionRequest, PrioritizeBrokerRequest,
+    RecoverMetadataRequest, RecoverPartitionRequest, RemoveBrokerRequest, Replicas,
+    SnapshotMetadataRequest,
 };
 use raftline_proto::ids::{Incarnation, NodeId, PartitionIndex, Term, TopicId};
 use raftline_proto::time::Monotonic;
+use raftline_services::broker::Broker;
 use raftline_shard::controller::broker_configs::{CORDONED_LOG_DIRS, LEADER_PRIORITY};
 use raftline_shard::types::{ControllerCommand, ControllerReply, Pinning, Removal};
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 pub(crate) async fn create_topic(
-    broker: &Broker,
+    Call {
+        broker, context, ..
+    }: Call<'_>,
     request: CreateTopicRequest,
-    deadline: Option<Monotonic>,
 ) -> CreateTopicReply {
     let numbers = (request.partitions, request.replication);
     let creation = broker.cluster.create_topic_command(
@@ -28,7 +30,7 @@ pub(crate) async fn create_topic(
         request.configs,
         assignment(request.assignment),
     );
-    let error = match broker.cluster.execute(creation, deadline).await {
+    let error = match broker.cluster.execute(creation, context.deadline).await {
         Ok(ControllerReply::TopicCreated { id, partitions }) => {
             return CreateTopicReply {
                 id: id.to_string(),
@@ -47,9 +49,10 @@ pub(crate) async fn create_topic(
 }
 
 pub(crate) async fn delete_topic(
-    broker: &Broker,
+    Call {
+        broker, context, ..
+    }: Call<'_>,
     request: DeleteTopicRequest,
-    deadline: Option<Monotonic>,
 ) -> AdminReply {
     let id = match request.id.as_str() {
         "" => Ok(None),
@@ -62,15 +65,16 @@ pub(crate) async fn delete_topic(
             name: request.name,
             id,
         }),
-        deadline,
+        context.deadline,
     )
     .await
 }
 
 pub(crate) async fn add_partitions(
-    broker: &Broker,
+    Call {
+        broker, context, ..
+    }: Call<'_>,
     request: AddPartitionsRequest,
-    deadline: Option<Monotonic>,
 ) -> AdminReply {
     let AddPartitionsRequest {
         name,
@@ -83,13 +87,14 @@ pub(crate) async fn add_partitions(
         assignment: assignment(replicas),
     };
 
-    execute(broker, Ok(command), deadline).await
+    execute(broker, Ok(command), context.deadline).await
 }
 
 pub(crate) async fn move_partition(
-    broker: &Broker,
+    Call {
+        broker, context, ..
+    }: Call<'_>,
     request: MovePartitionRequest,
-    deadline: Option<Monotonic>,
 ) -> AdminReply {
     let command = ControllerCommand::PlacePartition {
         pinning: match request.pinning() {
@@ -103,13 +108,16 @@ pub(crate) async fn move_partition(
         witness: request.witness.map(NodeId),
     };
 
-    execute(broker, Ok(command), deadline).await
+    execute(broker, Ok(command), context.deadline).await
 }
 
 pub(crate) async fn remove_broker(
-    broker: &Broker,
+    Call {
+        admin,
+        broker,
+        context,
+    }: Call<'_>,
     request: RemoveBrokerRequest,
-    deadline: Option<Monotonic>,
 ) -> AdminReply {
     let RemoveBrokerRequest {
         node,
@@ -122,9 +130,9 @@ pub(crate) async fn remove_broker(
     let command = async {
         let incarnation = parse_incarnation(&incarnation)?;
         if removal != Removal::Drained {
-            broker
+            admin
                 .disk_loss
-                .check_loss((node, incarnation), deadline)
+                .check_loss((node, incarnation), context.deadline)
                 .await
                 .map_err(errors::rejection)?;
         }
@@ -136,36 +144,44 @@ pub(crate) async fn remove_broker(
         })
     };
 
-    execute(broker, command.await, deadline).await
+    execute(broker, command.await, context.deadline).await
 }
 
 pub(crate) async fn snapshot_metadata(
-    broker: &Broker,
+    Call {
+        broker, context, ..
+    }: Call<'_>,
     _: SnapshotMetadataRequest,
-    deadline: Option<Monotonic>,
 ) -> AdminReply {
-    execute(broker, Ok(ControllerCommand::SnapshotMetadata), deadline).await
+    execute(
+        broker,
+        Ok(ControllerCommand::SnapshotMetadata),
+        context.deadline,
+    )
+    .await
 }
 
 pub(crate) async fn count_voters(
-    broker: &Broker,
+    Call {
+        broker, context, ..
+    }: Call<'_>,
     request: CountVotersRequest,
-    deadline: Option<Monotonic>,
 ) -> AdminReply {
     execute(
         broker,
         Ok(ControllerCommand::SetVoterCount {
             wanted: request.wanted,
         }),
-        deadline,
+        context.deadline,
     )
     .await
 }
 
 pub(crate) async fn cordon_broker(
-    broker: &Broker,
+    Call {
+        broker, context, ..
+    }: Call<'_>,
     request: CordonBrokerRequest,
-    deadline: Option<Monotonic>,
 ) -> AdminReply {
     let configs = [(
         CORDONED_LOG_DIRS.name.to_owned(),
@@ -179,15 +195,16 @@ pub(crate) async fn cordon_broker(
             node: NodeId(request.node),
             configs,
         }),
-        deadline,
+        context.deadline,
     )
     .await
 }
 
 pub(crate) async fn prioritize_broker(
-    broker: &Broker,
+    Call {
+        broker, context, ..
+    }: Call<'_>,
     request: PrioritizeBrokerRequest,
-    deadline: Option<Monotonic>,
 ) -> AdminReply {
     let configs = [(
         LEADER_PRIORITY.name.to_owned(),
@@ -201,15 +218,18 @@ pub(crate) async fn prioritize_broker(
             node: NodeId(request.node),
             configs,
         }),
-        deadline,
+        context.deadline,
     )
     .await
 }
 
 pub(crate) async fn recover_partition(
-    broker: &Arc<Broker>,
+    Call {
+        admin,
+        broker,
+        context,
+    }: Call<'_>,
     request: RecoverPartitionRequest,
-    deadline: Option<Monotonic>,
 ) -> AdminReply {
     let command = ControllerCommand::RecoverPartition {
         name: request.topic,
@@ -218,19 +238,20 @@ pub(crate) async fn recover_partition(
         term: Term(request.term),
         assignment_epoch: request.change,
     };
-    let checked = broker
+    let checked = admin
         .recovery
         .check_recovery(&command)
         .await
         .map_err(errors::rejection);
 
-    execute(broker, checked.map(|()| command), deadline).await
+    execute(broker, checked.map(|()| command), context.deadline).await
 }
 
 pub(crate) async fn recover_metadata(
-    broker: &Broker,
+    Call {
+        broker, context, ..
+    }: Call<'_>,
     request: RecoverMetadataRequest,
-    deadline: Option<Monotonic>,
 ) -> AdminReply {
     let lost: Result<_, Error> = request
         .lost
@@ -241,15 +262,16 @@ pub(crate) async fn recover_metadata(
     execute(
         broker,
         lost.map(|lost| ControllerCommand::RecoverMetadata { lost }),
-        deadline,
+        context.deadline,
     )
     .await
 }
 
 pub(crate) async fn alter_topic(
-    broker: &Broker,
+    Call {
+        broker, context, ..
+    }: Call<'_>,
     request: AlterTopicRequest,
-    deadline: Option<Monotonic>,
 ) -> AdminReply {
     let mut configs: BTreeMap<String, Option<String>> = request
         .set
@@ -278,18 +300,19 @@ pub(crate) async fn alter_topic(
         }
     };
 
-    execute(broker, command, deadline).await
+    execute(broker, command, context.deadline).await
 }
 
 pub(crate) async fn finalize_upgrade(
-    broker: &Broker,
+    Call {
+        broker, context, ..
+    }: Call<'_>,
     request: FinalizeUpgradeRequest,
-    deadline: Option<Monotonic>,
 ) -> FinalizeUpgradeReply {
     let command = ControllerCommand::RaiseFeatureLevel {
         level: request.feature_level,
     };
-    let error = match broker.cluster.execute(command, deadline).await {
+    let error = match broker.cluster.execute(command, context.deadline).await {
         Ok(ControllerReply::FeatureLevel(feature_level)) => {
             return FinalizeUpgradeReply {
                 feature_level,
@@ -303,19 +326,6 @@ pub(crate) async fn finalize_upgrade(
     FinalizeUpgradeReply {
         feature_level: 0,
         error: Some(error),
-    }
-}
-
-pub(crate) async fn init_producer(broker: &Broker) -> InitProducerReply {
-    match broker.cluster.producer_id().await {
-        Ok(producer_id) => InitProducerReply {
-            producer_id,
-            ..InitProducerReply::default()
-        },
-        Err(refused) => InitProducerReply {
-            error: Some(errors::rejection(refused)),
-            ..InitProducerReply::default()
-        },
     }
 }
 

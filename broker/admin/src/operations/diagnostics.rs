@@ -1,17 +1,53 @@
-//! ListClients, GetLogLevel and SetLogLevel. Each concerns only the broker that receives it.
+//! The operations on one broker's metrics, clients, log and clock.
 
-use super::{Broker, errors};
+use crate::OperationError;
+use crate::api_errors as errors;
 use crate::limits::LISTED_CLIENTS_MAX;
+use crate::metrics::exposition::ExpositionFormat;
+use crate::table::Call;
 use raftline_config::logging::{self, LogLevel, LogLevelError};
 use raftline_proto::api::{
-    ClientConnection, Error, ErrorCode, ListClientsReply, LogLevelReply, SetLogLevelRequest,
+    ClientConnection, Error, ErrorCode, GetLogLevelRequest, ListClientsReply, ListClientsRequest,
+    LogLevelReply, ReadDiagnosticsReply, ReadDiagnosticsRequest, ReadMetricsReply,
+    ReadMetricsRequest, SetLogLevelRequest, TrustClockReply, TrustClockRequest,
 };
 use raftline_services::audit::{self, changes};
 use std::cmp::Reverse;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-pub(crate) fn list_clients(broker: &Broker) -> ListClientsReply {
+pub(crate) async fn read_metrics(
+    call: Call<'_>,
+    _: ReadMetricsRequest,
+) -> Result<ReadMetricsReply, OperationError> {
+    let text = call.admin.metrics.text(ExpositionFormat::Prometheus).await;
+    Ok(ReadMetricsReply { text })
+}
+
+pub(crate) async fn read_diagnostics(
+    call: Call<'_>,
+    _: ReadDiagnosticsRequest,
+) -> Result<ReadDiagnosticsReply, OperationError> {
+    Ok(ReadDiagnosticsReply {
+        config: call.broker.settings.listing(),
+        log: logging::recent(),
+    })
+}
+
+pub(crate) async fn trust_clock(
+    call: Call<'_>,
+    _: TrustClockRequest,
+) -> Result<TrustClockReply, OperationError> {
+    let wall = call.admin.clock_trust.restore().await;
+    Ok(TrustClockReply {
+        wall_time_ms: wall.0,
+    })
+}
+
+pub(crate) async fn list_clients(
+    Call { broker, .. }: Call<'_>,
+    _: ListClientsRequest,
+) -> Result<ListClientsReply, OperationError> {
     let mut clients = broker.admission.connected_clients();
     clients.sort_by_key(|client| Reverse(client.received_bytes.saturating_add(client.sent_bytes)));
     let canonical = |address: SocketAddr| {
@@ -32,18 +68,18 @@ pub(crate) fn list_clients(broker: &Broker) -> ListClientsReply {
             sent_bytes: client.sent_bytes,
         });
 
-    ListClientsReply {
+    Ok(ListClientsReply {
         connections: listed.collect(),
         total: clients.len() as u64,
-    }
+    })
 }
 
-pub(crate) fn log_level() -> Result<LogLevelReply, Error> {
+pub(crate) async fn log_level(_: Call<'_>, _: GetLogLevelRequest) -> Result<LogLevelReply, Error> {
     reply(logging::level())
 }
 
 pub(crate) async fn set_log_level(
-    broker: &Broker,
+    Call { broker, .. }: Call<'_>,
     request: SetLogLevelRequest,
 ) -> Result<LogLevelReply, Error> {
     let SetLogLevelRequest { level, duration_ms } = request;

@@ -1,18 +1,22 @@
 //! NodeStatus, which describes this broker and its replicas, and leadership transfers.
 
-use super::errors::{self, PartitionName};
-use super::{Broker, find_group};
+use crate::Admin;
+use crate::OperationError;
+use crate::api_errors::{self as errors, PartitionName, find_group};
+use crate::health::{MachineProblem, TROUBLE_KEPT};
 use crate::limits;
-use crate::transaction_admin::open_transaction;
+use crate::table::Call;
+use raftline_proto::api::OpenTransaction;
 use raftline_proto::api::{
     AdminReply, AlarmStatus, BalancerWarning, BucketWarning, Condition, Dropped, Error, ErrorCode,
     FollowerStatus, LinkWarning, NodeHealth, NodeStatusReply, NodeStatusRequest, PeerStatus,
     ReplicaStatus, Spent, TransferRequest,
 };
 use raftline_proto::ids::{GroupId, NodeId};
+use raftline_proto::ids::{Offset, ProducerId};
 use raftline_proto::time::Monotonic;
 use raftline_raft::types::Role;
-use raftline_services::health::{MachineProblem, TROUBLE_KEPT};
+use raftline_services::broker::Broker;
 use raftline_services::host;
 use raftline_services::leadership::TransferFailure;
 use raftline_services::replicas::{ReplicaReport, WaitingLog};
@@ -21,10 +25,14 @@ use raftline_shard::limits::FEATURE_LEVEL_MAX;
 use raftline_shard::types;
 use raftline_shard::types::ReplicaDescription;
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 /// Describes this broker and its replicas of the requested Raft groups, or all its replicas if the request names no
 /// group.
-pub(crate) async fn node_status(broker: &Broker, request: NodeStatusRequest) -> NodeStatusReply {
+pub(crate) async fn node_status(
+    Call { admin, broker, .. }: Call<'_>,
+    request: NodeStatusRequest,
+) -> Result<NodeStatusReply, OperationError> {
     let image = broker.view.image();
     let own = broker.identity.node();
     let names = names(&image, own);
@@ -43,8 +51,8 @@ pub(crate) async fn node_status(broker: &Broker, request: NodeStatusRequest) -> 
     let reports = groups
         .iter()
         .zip(broker.replicas.reports_with_sizes(&groups).await);
-    let mut problems = broker.health.machine_problems();
-    let mut loading = broker.health.loading_machines();
+    let mut problems = admin.health.machine_problems();
+    let mut loading = admin.health.loading_machines();
     let replicas = reports
         .filter_map(|(group, (report, log_bytes))| {
             let mut status = replica(broker, *group, names.get(group)?, report);
@@ -66,7 +74,7 @@ pub(crate) async fn node_status(broker: &Broker, request: NodeStatusRequest) -> 
              broker is safe to stop"
                 .to_owned(),
         ],
-        false => broker.health.not_safe_to_stop().await,
+        false => admin.health.not_safe_to_stop().await,
     };
 
     let alive = broker.view.alive();
@@ -89,7 +97,7 @@ pub(crate) async fn node_status(broker: &Broker, request: NodeStatusRequest) -> 
     let slow_sync = broker.view.slow_sync(now, TROUBLE_KEPT).unwrap_or_default();
     let disk = host::disk(broker.identity.directory());
 
-    NodeStatusReply {
+    Ok(NodeStatusReply {
         node: own.0,
         incarnation: broker.identity.incarnation().to_string(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -120,12 +128,12 @@ pub(crate) async fn node_status(broker: &Broker, request: NodeStatusRequest) -> 
             damaged: broker.view.drops.damaged(),
         }),
         health: Some(NodeHealth {
-            not_live: broker.health.not_live(),
-            not_ready: broker.health.not_ready(),
-            warnings: broker.health.warnings(),
-            link_warnings: link_warnings(broker),
-            bucket_warnings: bucket_warnings(broker),
-            balancer_warnings: balancer_warnings(broker),
+            not_live: admin.health.not_live(),
+            not_ready: admin.health.not_ready(),
+            warnings: admin.health.warnings(),
+            link_warnings: link_warnings(admin),
+            bucket_warnings: bucket_warnings(admin),
+            balancer_warnings: balancer_warnings(admin),
             not_safe_to_stop,
         }),
         spent: Some(Spent {
@@ -135,12 +143,12 @@ pub(crate) async fn node_status(broker: &Broker, request: NodeStatusRequest) -> 
             synced_files: broker.view.counts.synced_files.get(),
             appended_bytes: broker.view.counts.appended_bytes.get(),
         }),
-        connections_refused: broker.health.has_refused_connections(),
-    }
+        connections_refused: admin.health.has_refused_connections(),
+    })
 }
 
-fn balancer_warnings(broker: &Broker) -> Vec<BalancerWarning> {
-    broker
+fn balancer_warnings(admin: &Admin) -> Vec<BalancerWarning> {
+    admin
         .health
         .balancer_warnings()
         .into_iter()
@@ -152,8 +160,8 @@ fn balancer_warnings(broker: &Broker) -> Vec<BalancerWarning> {
         .collect()
 }
 
-fn bucket_warnings(broker: &Broker) -> Vec<BucketWarning> {
-    broker
+fn bucket_warnings(admin: &Admin) -> Vec<BucketWarning> {
+    admin
         .health
         .bucket_warnings()
         .into_iter()
@@ -165,8 +173,8 @@ fn bucket_warnings(broker: &Broker) -> Vec<BucketWarning> {
         .collect()
 }
 
-fn link_warnings(broker: &Broker) -> Vec<LinkWarning> {
-    broker
+fn link_warnings(admin: &Admin) -> Vec<LinkWarning> {
+    admin
         .health
         .link_warnings()
         .into_iter()
@@ -330,8 +338,21 @@ fn describe(description: ReplicaDescription, now: Monotonic) -> ReplicaStatus {
     }
 }
 
+/// Describes an open transaction.
+pub fn open_transaction(producer: ProducerId, first: Offset, age: Duration) -> OpenTransaction {
+    let age_ms = age.as_millis().try_into().unwrap_or(u64::MAX);
+    OpenTransaction {
+        producer_id: producer.0,
+        first_offset: first.0,
+        age_ms,
+    }
+}
+
 /// Starts transferring a partition's leadership. Any broker with a replica of the partition can serve this.
-pub(crate) async fn transfer(broker: &Broker, request: TransferRequest) -> AdminReply {
+pub(crate) async fn transfer(
+    Call { broker, .. }: Call<'_>,
+    request: TransferRequest,
+) -> AdminReply {
     AdminReply {
         error: try_transfer(broker, request).await.err(),
     }

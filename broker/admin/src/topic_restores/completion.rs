@@ -3,13 +3,13 @@
 use super::limits::POLL_INTERVAL;
 use super::supervisor::Task;
 use super::unavailable;
-use crate::backups::BackupError;
+use crate::OperationError;
 use raftline_shard::types::{ControllerCommand, LinkAction, LinkCommand};
 use std::ops::ControlFlow;
 
 impl Task {
     /// Ends the restore if all partitions are closed, and otherwise pauses. A new controller may repeat every step.
-    pub(super) async fn try_to_complete(&self) -> Result<ControlFlow<()>, BackupError> {
+    pub(super) async fn try_to_complete(&self) -> Result<ControlFlow<()>, OperationError> {
         let service = &self.service;
         let topic = &self.job.topic;
         let restore = &self.job.restore;

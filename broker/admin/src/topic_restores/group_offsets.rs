@@ -1,7 +1,7 @@
 //! Reads a topic's committed offsets from the backup of `__consumer_offsets`, and commits them for the new topic.
 
 use super::{TopicRestores, unavailable, unreadable};
-use crate::backups::BackupError;
+use crate::OperationError;
 use bytes::Bytes;
 use raftline_coordinators::consumer_groups::codec::earlier;
 use raftline_coordinators::consumer_groups::record::{GroupRecord, OffsetValue};
@@ -26,7 +26,7 @@ impl TopicRestores {
         &self,
         name: &str,
         restore: &TopicRestore,
-    ) -> Result<(), BackupError> {
+    ) -> Result<(), OperationError> {
         let backup = self.load_backup(restore).await?;
         let logs = backup
             .topics
@@ -53,7 +53,7 @@ impl TopicRestores {
         folder: Folder,
         partition: &PartitionBackup,
         topic: &str,
-    ) -> Result<GroupOffsets, BackupError> {
+    ) -> Result<GroupOffsets, OperationError> {
         let mut offsets = GroupOffsets::new();
         let Some(chunk) = partition.manifest else {
             return Ok(offsets);
@@ -88,9 +88,9 @@ impl TopicRestores {
         mut offsets: BTreeMap<i32, OffsetValue>,
         topic: &str,
         restore: &TopicRestore,
-    ) -> Result<(), BackupError> {
+    ) -> Result<(), OperationError> {
         let failure = |cause: GroupError| {
-            BackupError::Unavailable(format!("group {group} rejects its offsets: {cause}"))
+            OperationError::Unavailable(format!("group {group} rejects its offsets: {cause}"))
         };
         let fetch = OffsetFetch {
             group: group.to_owned(),
@@ -155,13 +155,13 @@ impl TopicRestores {
     async fn ask(
         &self,
         request: GroupRequest,
-    ) -> Result<Result<GroupResponse, GroupError>, BackupError> {
+    ) -> Result<Result<GroupResponse, GroupError>, OperationError> {
         let reply = Box::pin(self.group_router.ask_group_coordinator(request, None)).await?;
         Ok(reply.answer)
     }
 }
 
-fn decode(key: &[u8], value: Option<&[u8]>) -> Result<Vec<GroupRecord>, BackupError> {
+fn decode(key: &[u8], value: Option<&[u8]>) -> Result<Vec<GroupRecord>, OperationError> {
     if earlier::is_earlier(key) {
         earlier::decode(key, value).map_err(unreadable)
     } else {
@@ -174,7 +174,7 @@ fn replay(
     mut offsets: GroupOffsets,
     batches: &[(BatchHeader, Bytes)],
     name: &str,
-) -> Result<GroupOffsets, BackupError> {
+) -> Result<GroupOffsets, OperationError> {
     for (header, bytes) in batches {
         if header.attributes.is_control() {
             continue;

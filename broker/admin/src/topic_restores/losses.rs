@@ -1,10 +1,10 @@
 //! Keeps the records that a restore has skipped in the marks of its backup, so that any broker can report them.
 
 use super::{TopicRestores, plan};
-use crate::backups::BackupError;
-use crate::inquiry::Inquiry;
-use crate::inquiry::backups::BackupInquiry;
+use crate::OperationError;
 use raftline_proto::links::TopicRestore;
+use raftline_services::inquiry::Inquiry;
+use raftline_services::inquiry::backups::BackupInquiry;
 use raftline_tiering::backup::BackupId;
 use raftline_tiering::backup::catalog::{Catalog, store_marks};
 use raftline_tiering::backup::inspection::Findings;
@@ -18,7 +18,7 @@ impl TopicRestores {
         restore: &TopicRestore,
         folder: Folder,
         loss: Loss,
-    ) -> Result<(), BackupError> {
+    ) -> Result<(), OperationError> {
         let bucket = self.bucket()?;
         self.verify_bucket().await?;
 
@@ -32,8 +32,8 @@ impl TopicRestores {
         // This updates the controller's warnings. If it fails, the next backup or clean-up does.
         let nodes: Vec<_> = self.view.image().brokers.keys().copied().collect();
         let inquiry = Inquiry::Backups(BackupInquiry::MarksChanged);
-        self.inspection
-            .inquire_all::<Result<(), BackupError>>(nodes, &inquiry)
+        self.forwarder
+            .inquire_all::<Result<(), OperationError>>(nodes, &inquiry)
             .await;
         Ok(())
     }
@@ -43,7 +43,7 @@ impl TopicRestores {
         &self,
         restore: &TopicRestore,
         name: &str,
-    ) -> Result<Vec<String>, BackupError> {
+    ) -> Result<Vec<String>, OperationError> {
         let Some(id) = BackupId::parse(&restore.backup) else {
             return Ok(Vec::new());
         };

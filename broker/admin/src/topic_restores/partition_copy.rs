@@ -5,8 +5,7 @@ use super::limits::{
 };
 use super::supervisor::Task;
 use super::{unavailable, unreadable};
-use crate::backups::BackupError;
-use crate::tiering::BudgetedChunks;
+use crate::OperationError;
 use bytes::Bytes;
 use raftline_executor::link_copy::{
     Copier, CopyAction, CopyPolicy, SourceBatches, SourceFetch, Steps,
@@ -18,6 +17,7 @@ use raftline_proto::ids::{Offset, PartitionIndex};
 use raftline_proto::links::{CopyPhase, Cutover};
 use raftline_proto::manifest::{Chunk, Manifest};
 use raftline_proto::transactions::Marker;
+use raftline_services::tiering::BudgetedChunks;
 use raftline_shard::types::{CopyPosition, CopyRequest, ProduceError};
 use raftline_tiering::bucket::BucketError;
 use raftline_tiering::folder::Folder;
@@ -36,7 +36,10 @@ struct Source<'a> {
 
 impl Task {
     /// Copies for one turn, and breaks once the copy is closed.
-    pub(super) async fn copy_some(&mut self, index: u32) -> Result<ControlFlow<()>, BackupError> {
+    pub(super) async fn copy_some(
+        &mut self,
+        index: u32,
+    ) -> Result<ControlFlow<()>, OperationError> {
         let offsets = self.job.restore.offsets[index as usize].clone();
         let position = self.append(&CopyPosition::default(), Steps::new()).await?;
         if !self.key.is_restoring {
@@ -70,7 +73,7 @@ impl Task {
         mut copier: Copier,
         index: u32,
         offsets: Range<Offset>,
-    ) -> Result<(), BackupError> {
+    ) -> Result<(), OperationError> {
         let _slot = Arc::clone(&self.copy_slots).acquire_owned().await;
         let chunks = self.service.chunks()?;
         let mut source = self.open(&chunks, index).await?;
@@ -115,7 +118,7 @@ impl Task {
         &mut self,
         position: CopyPosition,
         phase: CopyPhase,
-    ) -> Result<ControlFlow<()>, BackupError> {
+    ) -> Result<ControlFlow<()>, OperationError> {
         let mut copier = self.copier(phase, position);
         while let CopyAction::Append(steps) = copier.next(self.service.clock.now().wall) {
             let position = self.append(copier.position(), steps).await?;
@@ -130,7 +133,7 @@ impl Task {
         &self,
         chunks: &'a BudgetedChunks,
         index: u32,
-    ) -> Result<Source<'a>, BackupError> {
+    ) -> Result<Source<'a>, OperationError> {
         let restore = &self.job.restore;
         let missing = || unavailable("the backup lacks a partition of the topic");
         let load = || async {
@@ -168,7 +171,7 @@ impl Task {
         &self,
         source: &mut Source<'_>,
         offsets: Range<Offset>,
-    ) -> Result<Result<Vec<ForeignBatch>, Loss>, BackupError> {
+    ) -> Result<Result<Vec<ForeignBatch>, Loss>, OperationError> {
         let is_wanted = |(header, _): &(BatchHeader, Bytes)| {
             header.next_offset() > offsets.start && header.base_offset < offsets.end
         };
@@ -206,7 +209,7 @@ impl Task {
         folder: Folder,
         loss: Loss,
         position: &CopyPosition,
-    ) -> Result<Vec<ForeignBatch>, BackupError> {
+    ) -> Result<Vec<ForeignBatch>, OperationError> {
         let now = self.service.clock.now().wall;
         let mut offsets = loss.offsets.start.0..loss.offsets.end.0;
         let mut batches = Vec::new();
@@ -240,7 +243,7 @@ impl Task {
         &self,
         position: &CopyPosition,
         steps: Steps,
-    ) -> Result<CopyPosition, BackupError> {
+    ) -> Result<CopyPosition, OperationError> {
         let topic = self.job.topic.linked_topic();
         let request = |request| CopyRequest {
             request,
@@ -329,7 +332,7 @@ fn made_batch(base_offset: Offset, (bytes, info): (Bytes, BatchInfo)) -> Foreign
 }
 
 /// Checks the first batches, and removes the serials from their markers.
-fn convert(batches: &[Bytes]) -> Result<Vec<ForeignBatch>, BackupError> {
+fn convert(batches: &[Bytes]) -> Result<Vec<ForeignBatch>, OperationError> {
     let mut converted = Vec::new();
     let mut checked_bytes = 0;
 

@@ -2,7 +2,7 @@
 
 use super::limits::SEARCHED_AT_ONCE;
 use super::{TopicRestores, unavailable};
-use crate::backups::BackupError;
+use crate::OperationError;
 use futures_util::future::join_all;
 use raftline_proto::backup_api as api;
 use raftline_proto::ids::{Offset, PartitionIndex, Term, TopicId};
@@ -38,7 +38,7 @@ impl TopicRestores {
         &self,
         image: &MetadataImage,
         request: &api::RestoreTopicRequest,
-    ) -> Result<Plan, BackupError> {
+    ) -> Result<Plan, OperationError> {
         let name = if request.new_name.is_empty() {
             &request.topic
         } else {
@@ -148,7 +148,7 @@ impl TopicRestores {
         candidates: &[ListedBackup],
         name: &str,
         ignored: &[TopicId],
-    ) -> Result<(Backup, TopicId), BackupError> {
+    ) -> Result<(Backup, TopicId), OperationError> {
         let bucket = self.bucket()?;
         let mut reason = None;
 
@@ -183,7 +183,7 @@ impl TopicRestores {
             _ => "no backup has".to_owned(),
         };
         let advice = reason.as_deref().unwrap_or("see `raftline backup list`");
-        Err(BackupError::NotFound(format!(
+        Err(OperationError::NotFound(format!(
             "{subject} the records of topic {}: {advice}",
             DisplayName(name)
         )))
@@ -194,7 +194,7 @@ impl TopicRestores {
         id: TopicId,
         topic: &TopicBackup,
         limits: &[api::RestoreLimit],
-    ) -> Result<Vec<Range<Offset>>, BackupError> {
+    ) -> Result<Vec<Range<Offset>>, OperationError> {
         let mut offsets: Vec<_> = topic
             .partitions
             .iter()
@@ -216,7 +216,7 @@ impl TopicRestores {
             };
 
             if let Some(cause) = obstacle {
-                return Err(BackupError::Invalid(format!(
+                return Err(OperationError::Invalid(format!(
                     "partition {index} cannot end before offset {end}, because {cause}"
                 )));
             }
@@ -231,7 +231,7 @@ impl TopicRestores {
         folder: Folder,
         partition: &PartitionBackup,
         end: Offset,
-    ) -> Result<Option<String>, BackupError> {
+    ) -> Result<Option<String>, OperationError> {
         let cut = &partition.cut;
         if end < cut.start || end > cut.end {
             return Ok(Some(format!(
@@ -270,10 +270,13 @@ impl TopicRestores {
     }
 }
 
-pub(super) fn find_backup(backups: &[ListedBackup], id: &str) -> Result<ListedBackup, BackupError> {
+pub(super) fn find_backup(
+    backups: &[ListedBackup],
+    id: &str,
+) -> Result<ListedBackup, OperationError> {
     let found = backups.iter().find(|listed| listed.id.to_string() == id);
     found.copied().ok_or_else(|| {
-        BackupError::NotFound(format!(
+        OperationError::NotFound(format!(
             "backup {} does not exist: see `raftline backup list`",
             DisplayName(id)
         ))
@@ -284,7 +287,7 @@ pub(super) fn find_backup(backups: &[ListedBackup], id: &str) -> Result<ListedBa
 fn candidates(
     mut backups: Vec<ListedBackup>,
     request: &api::RestoreTopicRequest,
-) -> Result<Vec<ListedBackup>, BackupError> {
+) -> Result<Vec<ListedBackup>, OperationError> {
     match (request.backup_id.as_str(), request.at_ms) {
         ("", None) => {
             backups.sort_by_key(|listed| Reverse(listed.id));
@@ -292,12 +295,12 @@ fn candidates(
         }
         ("", Some(at_ms)) => match backup::choose(&backups, Some(Timestamp(at_ms))) {
             Some(listed) => Ok(vec![listed]),
-            None => Err(BackupError::NotFound(
+            None => Err(OperationError::NotFound(
                 "no consistent backup is that old: see `raftline backup list`".to_owned(),
             )),
         },
         (id, None) => Ok(vec![find_backup(&backups, id)?]),
-        (_, Some(_)) => Err(BackupError::Invalid(
+        (_, Some(_)) => Err(OperationError::Invalid(
             "a restore takes a time or a backup id, but not both".to_owned(),
         )),
     }
@@ -307,7 +310,7 @@ fn check_source(
     source: &TopicImage,
     backup: &Backup,
     with_groups: bool,
-) -> Result<(), BackupError> {
+) -> Result<(), OperationError> {
     if machine_of(&source.configs).is_some() {
         return Err(needs_cluster_restore("the log of a state machine"));
     }
@@ -316,7 +319,7 @@ fn check_source(
     }
 
     let incomplete = |name: &str| {
-        BackupError::Invalid(format!(
+        OperationError::Invalid(format!(
             "backup {} has only a part of {name}. Choose an earlier one with --backup",
             backup.id
         ))
@@ -386,8 +389,8 @@ fn response(name: &str, backup: &Backup, offsets: &[Range<Offset>]) -> api::Rest
     }
 }
 
-fn needs_cluster_restore(kind: &str) -> BackupError {
-    BackupError::Invalid(format!(
+fn needs_cluster_restore(kind: &str) -> OperationError {
+    OperationError::Invalid(format!(
         "{kind} cannot be restored on its own. Use `raftline cluster restore`"
     ))
 }

@@ -2,10 +2,10 @@
 
 use super::TopicRestores;
 use super::limits::{COPIES_MAX, FAILURE_GRACE, POLL_INTERVAL, RETRY_PAUSE_MAX};
-use crate::tiering::restore_progress::RestoreStatus;
 use futures_util::FutureExt as _;
 use raftline_proto::ids::{GroupId, Index, Term, TopicId};
 use raftline_proto::links::TopicRestore;
+use raftline_services::tiering::restore_progress::RestoreStatus;
 use raftline_shard::image::TopicImage;
 use raftline_tiering::backup::TopicBackup;
 use std::collections::BTreeMap;

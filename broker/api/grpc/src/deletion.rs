@@ -3,6 +3,7 @@
 use super::errors::{self, OUTCOME_UNKNOWN, PartitionName};
 use super::{Broker, find_topic, hosted_group};
 use crate::limits;
+use raftline_admin::table::Call;
 use raftline_proto::api::{DeleteRecordsReply, DeleteRecordsRequest, Error, ErrorCode};
 use raftline_proto::ids::Offset;
 use raftline_proto::time::Monotonic;
@@ -10,9 +11,10 @@ use raftline_services::partitions::Writable;
 use raftline_shard::types::{DeleteError, DeleteUpTo};
 
 pub(crate) async fn delete_records(
-    broker: &Broker,
+    Call {
+        broker, context, ..
+    }: Call<'_>,
     request: DeleteRecordsRequest,
-    deadline: Option<Monotonic>,
 ) -> Result<DeleteRecordsReply, Error> {
     let place = PartitionName {
         topic: &request.topic,
@@ -24,7 +26,7 @@ pub(crate) async fn delete_records(
     let up_to = DeleteUpTo::Offset(Offset(request.up_to));
     let deadline = broker
         .clock
-        .no_later_than(deadline, limits::PRODUCE_TIMEOUT);
+        .no_later_than(context.deadline, limits::PRODUCE_TIMEOUT);
 
     let deleted = broker
         .partitions

@@ -5,6 +5,7 @@ use super::errors::{self, PartitionName};
 use super::fetch_body::ReplyPieces;
 use super::{Broker, find_group, find_topic, hosted_group};
 use crate::limits;
+use raftline_admin::table::Call;
 use raftline_proto::access::{Operation, QuotaKind, Resource};
 use raftline_proto::api::fetch_request::From as FetchFrom;
 use raftline_proto::api::list_offset_request::At;
@@ -198,7 +199,10 @@ async fn charge_quota(broker: &Broker, context: &RequestContext, found: &Fetched
 }
 
 /// Serves a `ListOffset` request.
-pub(crate) async fn list_offset(broker: &Broker, request: ListOffsetRequest) -> ListOffsetReply {
+pub(crate) async fn list_offset(
+    Call { broker, .. }: Call<'_>,
+    request: ListOffsetRequest,
+) -> ListOffsetReply {
     let place = PartitionName {
         topic: &request.topic,
         partition: request.partition,

@@ -2,7 +2,9 @@
 //! authorised.
 
 use crate::limits::ENDS_MAX;
+use crate::middleware::context;
 use crate::{ReplyStream, machine_calls};
+use raftline_admin::Admin;
 use raftline_coordinators::consumer_groups::types::{GroupError, ListGroups};
 use raftline_peer::{controller_requests, forwarding, group_requests};
 use raftline_proto::ids::{GroupId, Index, NodeId};
@@ -12,12 +14,12 @@ use raftline_proto::peer::{
     AppendAuditReply, AppendAuditRequest, ConsumerGroupReply, ConsumerGroupRequest,
     DescribeMembersReply, DescribeMembersRequest, Electorate, EntryId, InspectReply,
     InspectRequest, ListConsumerGroupsReply, ListConsumerGroupsRequest, MachineCalls,
-    MachineReplies, MetadataPart, ReadEndsReply, ReadEndsRequest, ReadMetadataRequest,
-    ReadTermsReply, ReadTermsRequest, TransferLeadershipReply, TransferLeadershipRequest,
+    MachineReplies, MetadataPart, OperationReply, OperationRequest, ReadEndsReply, ReadEndsRequest,
+    ReadMetadataRequest, ReadTermsReply, ReadTermsRequest, TransferLeadershipReply,
+    TransferLeadershipRequest,
 };
 use raftline_proto::released_texts::UNSUPPORTED_INQUIRY;
 use raftline_services::audit::{self, changes};
-use raftline_services::broker::Broker;
 use raftline_shard::controller::snapshots;
 use raftline_shard::image::MetadataImage;
 use raftline_shard::limits::MOVES_LEVEL;
@@ -28,12 +30,13 @@ use tonic::{Request, Response, Status, Streaming};
 
 /// The `Forwarding` service. tonic clones it for every connection.
 #[derive(Clone)]
-pub struct ForwardingService(pub Arc<Broker>);
+pub struct ForwardingService(pub Arc<Admin>);
 
 impl ForwardingService {
     /// Rejects requests from brokers of another cluster.
     fn check(&self, cluster_name: &str) -> Result<(), Status> {
         self.0
+            .broker
             .identity
             .check_cluster(cluster_name)
             .map_err(|error| Status::failed_precondition(error.to_string()))
@@ -50,7 +53,7 @@ impl Forwarding for ForwardingService {
         request: Request<Streaming<MachineCalls>>,
     ) -> Result<Response<Self::AskMachinesStream>, Status> {
         Ok(Response::new(machine_calls::replies(
-            Arc::clone(&self.0),
+            Arc::clone(&self.0.broker),
             request.into_inner(),
         )))
     }
@@ -62,7 +65,7 @@ impl Forwarding for ForwardingService {
         let request = request.into_inner();
         self.check(&request.cluster_name)?;
         let asked = group_requests::decode_request(request, |principal, address| {
-            self.0.admission.topic_filter(principal, address)
+            self.0.broker.admission.topic_filter(principal, address)
         })
         .ok_or_else(|| {
             Status::invalid_argument(
@@ -72,15 +75,15 @@ impl Forwarding for ForwardingService {
 
         let partition = asked
             .group()
-            .and_then(|group| self.0.groups.partition_of(group));
+            .and_then(|group| self.0.broker.groups.partition_of(group));
         let answer = match partition {
-            Some(_) => self.0.groups.ask(asked).await,
+            Some(_) => self.0.broker.groups.ask(asked).await,
             // This broker does not know of the offsets topic yet, so the request had no effect.
             None => Err(GroupError::NotCoordinator),
         };
         let coordinator = match answer {
             Err(GroupError::NotCoordinator) => {
-                partition.and_then(|one| self.0.groups.leader_of(&one))
+                partition.and_then(|one| self.0.broker.groups.leader_of(&one))
             }
             _ => None,
         };
@@ -104,7 +107,12 @@ impl Forwarding for ForwardingService {
         } = request.into_inner();
         self.check(&cluster_name)?;
 
-        let (found, _) = self.0.groups.list(&ListGroups { states, types }).await;
+        let (found, _) = self
+            .0
+            .broker
+            .groups
+            .list(&ListGroups { states, types })
+            .await;
         let groups = found
             .groups
             .into_iter()
@@ -130,6 +138,7 @@ impl Forwarding for ForwardingService {
 
         let done = self
             .0
+            .broker
             .leadership
             .transfer_local(GroupId(group), to.map(NodeId))
             .await;
@@ -145,7 +154,7 @@ impl Forwarding for ForwardingService {
             batch,
         } = request.into_inner();
         self.check(&cluster_name)?;
-        self.0.audit_writer.append_audit(batch).await.ok_or_else(|| {
+        self.0.broker.audit_writer.append_audit(batch).await.ok_or_else(|| {
             Status::unavailable(
                 "the forwarded audit events were not committed: the receiving broker may no longer lead the \
                  audit topic",
@@ -170,6 +179,30 @@ impl Forwarding for ForwardingService {
         Ok(Response::new(InspectReply { answer, batches }))
     }
 
+    async fn run_operation(
+        &self,
+        request: Request<OperationRequest>,
+    ) -> Result<Response<OperationReply>, Status> {
+        let sender = context(&request)?;
+        let request = request.into_inner();
+        self.check(&request.cluster_name)?;
+
+        let name = (request.service.as_str(), request.method.as_str());
+        let reply = match self.0.run_forwarded(&sender, name, request.request).await {
+            Ok(response) => OperationReply {
+                response,
+                ..<_>::default()
+            },
+            Err(error) => OperationReply {
+                error_code: error.code().into(),
+                error_message: error.to_string(),
+                ..<_>::default()
+            },
+        };
+
+        Ok(Response::new(reply))
+    }
+
     async fn read_ends(
         &self,
         request: Request<ReadEndsRequest>,
@@ -189,6 +222,7 @@ impl Forwarding for ForwardingService {
 
         let ends = self
             .0
+            .broker
             .replicas
             .ends_here(groups.into_iter().map(GroupId))
             .await;
@@ -211,7 +245,7 @@ impl Forwarding for ForwardingService {
         } = request.into_inner();
         self.check(&cluster_name)?;
 
-        let told = self.0.replicas.terms_here(Index(applied)).await.ok_or_else(|| {
+        let told = self.0.broker.replicas.terms_here(Index(applied)).await.ok_or_else(|| {
             Status::unavailable(
                 "this broker has not yet applied the metadata changes that the request depends on",
             )
@@ -268,7 +302,7 @@ impl Forwarding for ForwardingService {
     ) -> Result<Response<DescribeMembersReply>, Status> {
         let DescribeMembersRequest { cluster_name, node } = request.into_inner();
         self.check(&cluster_name)?;
-        let image = self.0.view.image();
+        let image = self.0.broker.view.image();
 
         // A broker that joined before any founder had registered would reject the founders as unknown peers.
         if image.cluster.is_none() || image.brokers.is_empty() {
@@ -288,7 +322,7 @@ impl Forwarding for ForwardingService {
 
         let node = NodeId(node);
         let is_new = !image.brokers.contains_key(&node)
-            && (image.was_removed(node) || !self.0.identity.members().contains(&node));
+            && (image.was_removed(node) || !self.0.broker.identity.members().contains(&node));
         let change = || {
             if is_new {
                 changes::one(
@@ -303,6 +337,7 @@ impl Forwarding for ForwardingService {
 
         let admit = self
             .0
+            .broker
             .cluster
             .execute(ControllerCommand::AdmitBroker { node }, None);
         let joined = match audit::recorded(change, admit, changes::command_outcome).await {
@@ -316,17 +351,18 @@ impl Forwarding for ForwardingService {
             Err(refused) => return Err(Status::unavailable(refused.text)),
         };
 
-        let mut changes = self.0.view.changes();
-        while joined.is_some_and(|joined| self.0.view.image().applied < joined.applied) {
+        let mut changes = self.0.broker.view.changes();
+        while joined.is_some_and(|joined| self.0.broker.view.image().applied < joined.applied) {
             changes
                 .changed()
                 .await
                 .map_err(|_| Status::unavailable("the contacted broker is stopping"))?;
         }
 
-        let image = self.0.view.image();
+        let image = self.0.broker.view.image();
         let founders = self
             .0
+            .broker
             .identity
             .members()
             .iter()
@@ -353,7 +389,7 @@ impl Forwarding for ForwardingService {
     ) -> Result<Response<Self::ReadMetadataStream>, Status> {
         self.check(&request.into_inner().cluster_name)?;
         Ok(Response::new(tokio_stream::iter(metadata(
-            &self.0.view.image(),
+            &self.0.broker.view.image(),
         ))))
     }
 }

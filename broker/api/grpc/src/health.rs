@@ -3,8 +3,8 @@
 
 use super::ReplyStream;
 use futures_util::FutureExt as _;
+use raftline_admin::Admin;
 use raftline_proto::api::broker_server::SERVICE_NAME;
-use raftline_services::broker::Broker;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -17,7 +17,7 @@ use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
 
 /// The gRPC health service. tonic clones it for every connection.
 #[derive(Clone)]
-pub struct HealthService(pub Arc<Broker>);
+pub struct HealthService(pub Arc<Admin>);
 
 /// How often the health service's `Watch` stream checks whether the broker's status has changed.
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
@@ -46,14 +46,14 @@ impl Health for HealthService {
     ) -> Result<Response<Self::WatchStream>, Status> {
         let is_known = is_known(&request.into_inner().service);
         let (sender, replies) = mpsc::channel(1);
-        let broker = Arc::clone(&self.0);
+        let admin = Arc::clone(&self.0);
         tokio::spawn(
             async move {
                 let mut last = None;
                 loop {
                     // The protocol requires `KeepAliveTimer` to report an unknown service as a status, not as an error.
                     let now = if is_known {
-                        status(&broker)
+                        status(&admin)
                     } else {
                         ServingStatus::ServiceUnknown
                     };
@@ -65,7 +65,7 @@ impl Health for HealthService {
                     tokio::select! {
                         () = sleep(WATCH_INTERVAL) => {}
                         () = sender.closed() => return,
-                        () = broker.stop.cancelled() => return,
+                        () = admin.broker.stop.cancelled() => return,
                     }
                 }
             }
@@ -81,8 +81,8 @@ fn is_known(service: &str) -> bool {
     service.is_empty() || service == SERVICE_NAME
 }
 
-fn status(broker: &Broker) -> ServingStatus {
-    if broker.health.not_ready().is_empty() {
+fn status(admin: &Admin) -> ServingStatus {
+    if admin.health.not_ready().is_empty() {
         ServingStatus::Serving
     } else {
         ServingStatus::NotServing

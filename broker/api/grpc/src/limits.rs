@@ -41,12 +41,6 @@ pub(crate) const QUEUE_FETCH_PARTITIONS_MAX: usize = 20_000;
 /// The maximum topics named in one metadata request.
 pub const METADATA_TOPICS_MAX: usize = 1000;
 
-/// The maximum replicas described in one status response.
-pub const STATUS_GROUPS_MAX: usize = 10_000;
-
-/// The most connections in a ListClients reply, which keeps the reply below the message size limit.
-pub const LISTED_CLIENTS_MAX: usize = 10_000;
-
 /// The longest that the coordinator may delay its response to a consumer group heartbeat. It is below
 /// `FORWARD_TIMEOUT`, because the heartbeat may have been forwarded to a coordinator on another broker.
 pub const HEARTBEAT_HOLD_MAX: Duration = Duration::from_secs(5);
@@ -101,6 +95,3 @@ pub(crate) const LEADERLESS_WAIT: std::time::Duration = std::time::Duration::fro
 
 /// The time to live, in seconds, of the lease that is granted for a lock or a candidate that has none.
 pub(crate) const IMPLIED_LEASE_TTL: i64 = 60;
-
-/// The longest message of a gRPC status. It travels in an HTTP/2 header, whose size clients limit.
-pub(crate) const STATUS_BYTES_MAX: usize = 2048;

@@ -4,6 +4,7 @@
 use super::consistency::await_consistency;
 use super::{Broker, errors, find_topic};
 use crate::limits;
+use raftline_admin::table::Call;
 use raftline_proto::access::{Operation, Resource};
 use raftline_proto::api::{
     BrokerInfo, ConfigEntry, DescribeTopicReply, DescribeTopicRequest, Error, ErrorCode,
@@ -134,10 +135,11 @@ pub(crate) async fn metadata(
 }
 
 /// Describes a topic and each of its configs, with the default value and documentation.
-pub(crate) fn describe_topic(
-    broker: &Broker,
-    context: &RequestContext,
-    request: &DescribeTopicRequest,
+pub(crate) async fn describe_topic(
+    Call {
+        broker, context, ..
+    }: Call<'_>,
+    request: DescribeTopicRequest,
 ) -> DescribeTopicReply {
     let topic = match find_topic(broker, &request.name) {
         Ok(topic) => topic,

@@ -12,7 +12,7 @@ use raftline_config::security::AclMode;
 use raftline_listener::client_identity::ClientIdentity;
 use raftline_listener::connection_security::ConnectionInfo;
 use raftline_proto::CLIENT_ID_HEADER;
-use raftline_proto::access::Operation::{Alter, AlterConfigs, Describe, DescribeConfigs};
+use raftline_proto::access::Operation::Describe;
 use raftline_proto::limits::MESSAGE_BYTES_MAX;
 use raftline_services::admission::logins::Login;
 use raftline_services::admission::permissions::RequiredPermission::{
@@ -52,29 +52,29 @@ impl<S> GeneratedServer for S where
 {
 }
 
-/// A service's methods, each with its kind of work and its required permission.
-pub(crate) type MethodTable = &'static [(&'static str, Work, RequiredPermission)];
+/// A method's name, its kind of work and its required permission.
+pub(crate) type Method = (&'static str, Work, RequiredPermission);
 
-type ResponseFuture = BoxFuture<'static, Result<http::Response<Body>, Infallible>>;
-type Handler = dyn Fn(http::Request<Body>) -> ResponseFuture + Send + Sync;
+pub(crate) type ResponseFuture = BoxFuture<'static, Result<http::Response<Body>, Infallible>>;
+pub(crate) type Handler = dyn Fn(http::Request<Body>) -> ResponseFuture + Send + Sync;
 
 #[derive(Clone)]
 struct RequestChecks {
     handler: Arc<Handler>,
     broker: Arc<Broker>,
-    methods: MethodTable,
+    methods: Arc<[Method]>,
     /// A function that builds a request's initial context from the connection's identity. It differs between services
     /// for clients and services for brokers.
     caller: fn(&ClientIdentity) -> RequestContext,
 }
 
-impl<S: GeneratedServer> GatedService<S> {
-    /// Wraps a service that clients call. A method that `methods` lacks is rejected.
-    pub(crate) fn for_clients(service: S, broker: &Arc<Broker>, methods: MethodTable) -> Self {
+impl<S> GatedService<S> {
+    /// Wraps the handler of the methods that clients call. Any other method is rejected.
+    pub(crate) fn new(handler: Arc<Handler>, broker: &Arc<Broker>, methods: &[Method]) -> Self {
         let checks = RequestChecks {
-            handler: Arc::new(move |request| service.clone().call(request)),
+            handler,
             broker: Arc::clone(broker),
-            methods,
+            methods: methods.into(),
             caller: |visitor| visitor.client.clone(),
         };
 
@@ -82,6 +82,14 @@ impl<S: GeneratedServer> GatedService<S> {
             checks,
             service: PhantomData,
         }
+    }
+}
+
+impl<S: GeneratedServer> GatedService<S> {
+    /// Wraps a service that clients call.
+    pub(crate) fn for_clients(service: S, broker: &Arc<Broker>, methods: &[Method]) -> Self {
+        let handler = move |request| service.clone().call(request);
+        Self::new(Arc::new(handler), broker, methods)
     }
 
     /// Wraps a service that other brokers call.
@@ -486,74 +494,8 @@ const SMALL_MESSAGES: [&str; 5] = [
     "ServerReflectionInfo",
 ];
 
-/// The methods of `api.proto` and of gRPC's health and reflection services, each with its kind of work and required
-/// permission.
-pub(crate) const METHODS: [(&str, Work, RequiredPermission); 67] = [
-    ("Produce", Work::Produce, ByName),
-    ("TraceProduce", Work::Produce, ByName),
-    ("ProduceAt", Work::Produce, ByName),
-    ("Fetch", Work::Fetch, ByName),
-    ("Subscribe", Work::Fetch, ByName),
-    ("ListOffset", Work::Describe, ByName),
-    ("DeleteRecords", Work::Alter, ByName),
-    ("Metadata", Work::Describe, ByName),
-    ("InitProducer", Work::Produce, ByName),
-    ("CreateTopic", Work::Alter, ByName),
-    ("DeleteTopic", Work::Alter, ByName),
-    ("AlterTopic", Work::Alter, ByName),
-    ("AddPartitions", Work::Alter, ByName),
-    ("MovePartition", Work::Alter, OnCluster(Alter)),
-    ("DescribeTopic", Work::Describe, ByName),
-    ("NodeStatus", Work::Describe, OnCluster(Describe)),
-    ("ReadMetrics", Work::Describe, OnCluster(Describe)),
-    // Needs `Alter` because the log reveals users, addresses and every topic name.
-    ("ReadDiagnostics", Work::Describe, OnCluster(Alter)),
-    // Reveals users and addresses too.
-    ("ListClients", Work::Describe, OnCluster(Alter)),
-    ("GetLogLevel", Work::Describe, OnCluster(DescribeConfigs)),
-    ("SetLogLevel", Work::Alter, OnCluster(AlterConfigs)),
-    ("Transfer", Work::Alter, OnCluster(Alter)),
-    ("TrustClock", Work::Alter, OnCluster(Alter)),
-    ("FinalizeUpgrade", Work::Alter, OnCluster(Alter)),
-    ("RemoveBroker", Work::Alter, OnCluster(Alter)),
-    ("CountVoters", Work::Alter, OnCluster(Alter)),
-    ("CordonBroker", Work::Alter, OnCluster(AlterConfigs)),
-    ("SnapshotMetadata", Work::Alter, OnCluster(Alter)),
-    ("RecoverPartition", Work::Alter, OnCluster(Alter)),
-    ("RecoverMetadata", Work::Alter, OnCluster(Alter)),
-    ("PrioritizeBroker", Work::Alter, OnCluster(AlterConfigs)),
-    ("ListConsumerGroups", Work::Describe, ByName),
-    ("DescribeConsumerGroup", Work::Describe, ByName),
-    ("ConsumerGroupHeartbeat", Work::Groups, ByName),
-    ("HoldHeartbeat", Work::Groups, ByName),
-    ("CommitOffsets", Work::Groups, ByName),
-    ("FetchOffsets", Work::Groups, ByName),
-    ("DeleteOffsets", Work::Alter, ByName),
-    ("DeleteConsumerGroup", Work::Alter, ByName),
-    ("InitTransactions", Work::Produce, ByName),
-    ("CommitTransactionOffsets", Work::Groups, ByName),
-    ("EndTransaction", Work::Produce, ByName),
-    ("ListTransactions", Work::Describe, ByName),
-    ("DescribeTransaction", Work::Describe, ByName),
-    ("AbortTransaction", Work::Alter, ByName),
-    ("DescribeProducers", Work::Describe, ByName),
-    ("AbortPartitionTransaction", Work::Alter, OnCluster(Alter)),
-    ("RegisterSchema", Work::Alter, ByName),
-    ("CheckSchema", Work::Describe, ByName),
-    ("GetSchema", Work::Describe, ByName),
-    ("ListSubjects", Work::Describe, ByName),
-    ("DeleteSchema", Work::Alter, ByName),
-    ("DescribeSubject", Work::Describe, ByName),
-    ("AlterSubject", Work::Alter, ByName),
-    ("ListUsers", Work::Describe, OnCluster(Describe)),
-    ("SetUser", Work::Alter, OnCluster(Alter)),
-    ("ListAcls", Work::Describe, OnCluster(Describe)),
-    ("AlterAcls", Work::Alter, OnCluster(Alter)),
-    ("TestAcl", Work::Describe, OnCluster(Describe)),
-    ("ListQuotas", Work::Describe, OnCluster(DescribeConfigs)),
-    ("AlterQuotas", Work::Alter, OnCluster(AlterConfigs)),
-    ("ListTableBindings", Work::Describe, OnCluster(Describe)),
-    ("BindTable", Work::Alter, OnCluster(Alter)),
+/// The methods of the login service and of gRPC's health and reflection services.
+pub(crate) const STANDARD_METHODS: [Method; 4] = [
     ("Authenticate", Work::Describe, Public),
     ("Check", Work::Describe, Public),
     ("Watch", Work::Describe, Public),
@@ -562,7 +504,7 @@ pub(crate) const METHODS: [(&str, Work, RequiredPermission); 67] = [
 
 /// The methods of `peer.proto`. ACLs do not apply to them: only brokers can call them, and brokers may access any
 /// resource.
-const PEER_METHODS: [(&str, Work, RequiredPermission); 11] = [
+const PEER_METHODS: [Method; 12] = [
     ("Coordinate", Work::Alter, ByName),
     ("AskConsumerGroup", Work::Groups, ByName),
     ("ListConsumerGroups", Work::Describe, ByName),
@@ -573,6 +515,7 @@ const PEER_METHODS: [(&str, Work, RequiredPermission); 11] = [
     ("DescribeMembers", Work::Describe, ByName),
     ("AppendAudit", Work::Produce, ByName),
     ("Inspect", Work::Describe, ByName),
+    ("RunOperation", Work::Alter, ByName),
     ("AskMachines", Work::Produce, ByName),
 ];
 
@@ -581,22 +524,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn method_tables_match_the_proto_files() {
-        // These come from gRPC's standard services, not from our `.proto` files.
-        let standard = ["Check", "Watch", "ServerReflectionInfo"];
-        let api = include_str!("../../../../proto/proto/api.proto");
-        let peer = include_str!("../../../../proto/proto/peer.proto");
+    fn the_table_of_peer_methods_matches_the_proto_file() {
+        let described = include_str!("../../../../proto/proto/peer.proto")
+            .lines()
+            .filter_map(|line| line.trim().strip_prefix("rpc ")?.split('(').next());
 
-        for (text, methods) in [(api, METHODS.as_slice()), (peer, PEER_METHODS.as_slice())] {
-            let described = text
-                .lines()
-                .filter_map(|line| line.trim().strip_prefix("rpc ")?.split('(').next());
-            let known = methods
-                .iter()
-                .map(|(name, ..)| *name)
-                .filter(|name| !standard.contains(name));
-            assert!(described.eq(known), "the table and the description differ");
-        }
+        assert!(described.eq(PEER_METHODS.iter().map(|(name, ..)| *name)));
     }
 
     #[test]

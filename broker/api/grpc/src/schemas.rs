@@ -1,6 +1,7 @@
 //! Schema registry requests over gRPC.
 
 use super::{Broker, errors};
+use raftline_admin::table::Call;
 use raftline_proto::api as pb;
 use raftline_proto::api::{Error, ErrorCode};
 use raftline_proto::ids::SchemaId;
@@ -76,15 +77,16 @@ fn schema_error(found: SchemaRefusal) -> Error {
 }
 
 pub(crate) async fn register_schema(
-    broker: &Broker,
+    Call {
+        broker, context, ..
+    }: Call<'_>,
     request: pb::RegisterSchemaRequest,
-    deadline: Deadline,
 ) -> Result<pb::RegisterSchemaReply, Error> {
     let subject = subject_name(&request.subject).map_err(schema_error)?;
     let draft = draft(request.schema)?;
     let registered = broker
         .schemas
-        .register(subject, draft, request.normalize, deadline)
+        .register(subject, draft, request.normalize, context.deadline)
         .await
         .map_err(schema_error)?;
 
@@ -95,9 +97,10 @@ pub(crate) async fn register_schema(
 }
 
 pub(crate) async fn check_schema(
-    broker: &Broker,
+    Call {
+        broker, context, ..
+    }: Call<'_>,
     request: pb::CheckSchemaRequest,
-    deadline: Deadline,
 ) -> Result<pb::CheckSchemaReply, Error> {
     let subject = subject_name(&request.subject).map_err(schema_error)?;
     let beside = Some(request.version)
@@ -105,7 +108,7 @@ pub(crate) async fn check_schema(
         .map(WhichVersion::Number);
     let misfits = broker
         .schemas
-        .check(subject, draft(request.schema)?, beside, deadline)
+        .check(subject, draft(request.schema)?, beside, context.deadline)
         .await
         .map_err(schema_error)?;
 
@@ -116,8 +119,9 @@ pub(crate) async fn check_schema(
 }
 
 pub(crate) async fn get_schema(
-    broker: &Broker,
-    context: &RequestContext,
+    Call {
+        broker, context, ..
+    }: Call<'_>,
     request: pb::GetSchemaRequest,
 ) -> Result<pb::GetSchemaReply, Error> {
     let deadline = context.deadline;
@@ -170,8 +174,9 @@ pub(crate) async fn get_schema(
 }
 
 pub(crate) async fn list_subjects(
-    broker: &Broker,
-    context: &RequestContext,
+    Call {
+        broker, context, ..
+    }: Call<'_>,
     request: pb::ListSubjectsRequest,
 ) -> Result<pb::ListSubjectsReply, Error> {
     let image = broker
@@ -197,9 +202,10 @@ pub(crate) async fn list_subjects(
 }
 
 pub(crate) async fn delete_schema(
-    broker: &Broker,
+    Call {
+        broker, context, ..
+    }: Call<'_>,
     request: pb::DeleteSchemaRequest,
-    deadline: Deadline,
 ) -> Result<pb::DeleteSchemaReply, Error> {
     let deletion = if request.permanent {
         Deletion::Permanent
@@ -211,7 +217,12 @@ pub(crate) async fn delete_schema(
         .map(WhichVersion::Number);
     let versions = broker
         .schemas
-        .delete(normal_name(&request.subject), which, deletion, deadline)
+        .delete(
+            normal_name(&request.subject),
+            which,
+            deletion,
+            context.deadline,
+        )
         .await
         .map_err(schema_error)?;
 
@@ -222,13 +233,14 @@ pub(crate) async fn delete_schema(
 }
 
 pub(crate) async fn describe_subject(
-    broker: &Broker,
+    Call {
+        broker, context, ..
+    }: Call<'_>,
     request: pb::DescribeSubjectRequest,
-    deadline: Deadline,
 ) -> Result<pb::DescribeSubjectReply, Error> {
     let image = broker
         .schemas
-        .current(deadline)
+        .current(context.deadline)
         .await
         .map_err(schema_error)?;
     let schemas = &image.schemas;
@@ -244,9 +256,10 @@ pub(crate) async fn describe_subject(
 }
 
 pub(crate) async fn alter_subject(
-    broker: &Broker,
+    Call {
+        broker, context, ..
+    }: Call<'_>,
     request: pb::AlterSubjectRequest,
-    deadline: Deadline,
 ) -> Result<pb::AdminReply, Error> {
     let schemas = &broker.schemas;
     let scope = normal_name(&request.subject);
@@ -278,7 +291,7 @@ pub(crate) async fn alter_subject(
                     compatibility: Some(compatibility),
                     ..Default::default()
                 },
-                deadline,
+                context.deadline,
             )
             .await
             .map_err(schema_error)?;
@@ -286,21 +299,21 @@ pub(crate) async fn alter_subject(
 
     if let Some(mode) = mode {
         schemas
-            .set_mode(scope, mode, request.force, deadline)
+            .set_mode(scope, mode, request.force, context.deadline)
             .await
             .map_err(schema_error)?;
     }
 
     if request.reset_compatibility {
         schemas
-            .reset(scope, Settings::Compatibility, deadline)
+            .reset(scope, Settings::Compatibility, context.deadline)
             .await
             .map_err(schema_error)?;
     }
 
     if request.reset_mode {
         schemas
-            .reset(scope, Settings::Mode, deadline)
+            .reset(scope, Settings::Mode, context.deadline)
             .await
             .map_err(schema_error)?;
     }

@@ -1,37 +1,85 @@
-//! The gRPC `Broker` service, which authorises each call and passes it to its handler.
+//! The methods of `api.proto` that a row of a table cannot describe, because they stream, supply their own body or
+//! read headers.
 
 use crate::errors::{self, ErrorReply};
 use crate::fetch_body::FetchBody;
 use crate::message_reader::ReaderExtension;
-use crate::middleware::{self, context};
-use crate::permissions::RequiresPermissions;
-use crate::{
-    ReplyStream, access, admin, deletion, diagnostics, fetch, groups, metadata, produce, schemas,
-    status, transaction_admin, transactions,
-};
+use crate::middleware::{self, ResponseFuture, context};
+use crate::operations::server;
+use crate::{ReplyStream, fetch, groups, metadata, produce};
 use futures_util::FutureExt as _;
+use raftline_admin::permissions::RequiresPermissions;
 use raftline_peer::forwarding::{CLIENT_HOST, FORWARDED_HEADER};
 use raftline_proto::api as pb;
+use raftline_services::admission::permissions::RequiredPermission::{self, ByName};
 use raftline_services::broker::Broker;
-use raftline_services::metrics::exposition::ExpositionFormat;
-use raftline_services::request::RequestContext;
+use raftline_services::request::{RequestContext, Work};
 use raftline_shard::limits::FORWARDING_LEVEL;
 use std::sync::Arc;
+use tonic::body::Body;
+use tonic::codegen::http;
 use tonic::{Request, Response, Status, Streaming};
+use tonic_prost::ProstCodec;
+use tower::service_fn;
 
-/// The gRPC `Broker` service. tonic clones it for every connection.
-/// It must be wrapped in `GatedService`, which attaches a context to each request and a body to each fetch reply.
+/// The methods, each with its kind of work and its permission.
+pub(crate) const METHODS: [(&str, Work, RequiredPermission); 6] = [
+    ("Produce", Work::Produce, ByName),
+    ("Fetch", Work::Fetch, ByName),
+    ("Subscribe", Work::Fetch, ByName),
+    ("Metadata", Work::Describe, ByName),
+    ("ListConsumerGroups", Work::Describe, ByName),
+    ("ConsumerGroupHeartbeat", Work::Groups, ByName),
+];
+
+/// The handlers of [`METHODS`]. `GatedService` attaches a context to each request, and a body to each fetch reply.
 #[derive(Clone)]
-pub struct BrokerService(pub Arc<Broker>);
+pub(crate) struct BrokerService(pub(crate) Arc<Broker>);
 
-impl pb::broker_server::Broker for BrokerService {
-    type ProduceStream = ReplyStream<pb::ProduceReply>;
-    type SubscribeStream = tokio_stream::Empty<Result<pb::FetchReply, Status>>;
+impl BrokerService {
+    /// Serves a request for one of [`METHODS`].
+    pub(crate) fn serve(self, method: &str, request: http::Request<Body>) -> ResponseFuture {
+        match method {
+            "Produce" => Box::pin(async move {
+                let handler = service_fn(move |request| self.clone().produce(request));
+                Ok(server(ProstCodec::default())
+                    .streaming(handler, request)
+                    .await)
+            }),
+            "Subscribe" => Box::pin(async move {
+                let handler = service_fn(move |request| self.clone().subscribe(request));
+                Ok(server(ProstCodec::default())
+                    .server_streaming(handler, request)
+                    .await)
+            }),
+            "Fetch" => self.unary(Self::fetch, request),
+            "Metadata" => self.unary(Self::metadata, request),
+            "ListConsumerGroups" => self.unary(Self::list_consumer_groups, request),
+            "ConsumerGroupHeartbeat" => self.unary(Self::consumer_group_heartbeat, request),
+            _ => unreachable!("the middleware admits only the listed methods"),
+        }
+    }
+
+    fn unary<Received, Sent, F>(
+        self,
+        handler: fn(Self, Request<Received>) -> F,
+        request: http::Request<Body>,
+    ) -> ResponseFuture
+    where
+        Received: prost::Message + Default + 'static,
+        Sent: prost::Message + 'static,
+        F: Future<Output = Result<Response<Sent>, Status>> + Send + 'static,
+    {
+        let handler = service_fn(move |request| handler(self.clone(), request));
+        let (codec, method) = raftline_proto::unary::boxed(handler);
+
+        Box::pin(async move { Ok(server(codec).unary(method, request).await) })
+    }
 
     async fn produce(
-        &self,
+        self,
         request: Request<Streaming<pb::ProduceRequest>>,
-    ) -> Result<Response<Self::ProduceStream>, Status> {
+    ) -> Result<Response<ReplyStream<pb::ProduceReply>>, Status> {
         let context = context(&request)?;
         let replies = produce::serve(
             Arc::clone(&self.0),
@@ -41,31 +89,8 @@ impl pb::broker_server::Broker for BrokerService {
         Ok(Response::new(Box::pin(replies)))
     }
 
-    async fn trace_produce(
-        &self,
-        request: Request<pb::ProduceRequest>,
-    ) -> Result<Response<pb::TraceProduceReply>, Status> {
-        let context = context(&request)?;
-        // The request is admitted and counted like one request of a produce stream.
-        let traced = produce::trace(Arc::clone(&self.0), context, request.into_inner()).await;
-        Ok(Response::new(traced.unwrap_or_else(ErrorReply::refused)))
-    }
-
-    async fn produce_at(
-        &self,
-        request: Request<pb::ProduceAtRequest>,
-    ) -> Result<Response<pb::ProduceAtReply>, Status> {
-        let produced = produce::at(
-            Arc::clone(&self.0),
-            context(&request)?,
-            request.into_inner(),
-        )
-        .await;
-        Ok(Response::new(produced.unwrap_or_else(ErrorReply::refused)))
-    }
-
     async fn fetch(
-        &self,
+        self,
         request: Request<pb::FetchRequest>,
     ) -> Result<Response<pb::FetchReply>, Status> {
         let (sender, body) = FetchBody::channel();
@@ -75,9 +100,9 @@ impl pb::broker_server::Broker for BrokerService {
     }
 
     async fn subscribe(
-        &self,
+        self,
         request: Request<pb::FetchRequest>,
-    ) -> Result<Response<Self::SubscribeStream>, Status> {
+    ) -> Result<Response<tokio_stream::Empty<Result<pb::FetchReply, Status>>>, Status> {
         let (sender, body) = FetchBody::channel();
         let context = context(&request)?;
         tokio::spawn(
@@ -86,28 +111,8 @@ impl pb::broker_server::Broker for BrokerService {
         Ok(body.respond(tokio_stream::empty()))
     }
 
-    async fn list_offset(
-        &self,
-        request: Request<pb::ListOffsetRequest>,
-    ) -> Result<Response<pb::ListOffsetReply>, Status> {
-        self.authorize(&request)?;
-        Ok(respond(
-            fetch::list_offset(&self.0, request.into_inner()).await,
-        ))
-    }
-
-    async fn delete_records(
-        &self,
-        request: Request<pb::DeleteRecordsRequest>,
-    ) -> Result<Response<pb::DeleteRecordsReply>, Status> {
-        let deadline = self.authorize(&request)?.deadline;
-        Ok(respond_with_result(
-            deletion::delete_records(&self.0, request.into_inner(), deadline).await,
-        ))
-    }
-
     async fn metadata(
-        &self,
+        self,
         request: Request<pb::MetadataRequest>,
     ) -> Result<Response<pb::MetadataReply>, Status> {
         let broker = Arc::clone(&self.0);
@@ -144,228 +149,8 @@ impl pb::broker_server::Broker for BrokerService {
         Ok(response)
     }
 
-    async fn init_producer(
-        &self,
-        request: Request<pb::InitProducerRequest>,
-    ) -> Result<Response<pb::InitProducerReply>, Status> {
-        self.authorize(&request)?;
-        Ok(respond(admin::init_producer(&self.0).await))
-    }
-
-    async fn create_topic(
-        &self,
-        request: Request<pb::CreateTopicRequest>,
-    ) -> Result<Response<pb::CreateTopicReply>, Status> {
-        let deadline = self.authorize(&request)?.deadline;
-        Ok(respond(
-            admin::create_topic(&self.0, request.into_inner(), deadline).await,
-        ))
-    }
-
-    async fn delete_topic(
-        &self,
-        request: Request<pb::DeleteTopicRequest>,
-    ) -> Result<Response<pb::AdminReply>, Status> {
-        let deadline = self.authorize(&request)?.deadline;
-        Ok(respond(
-            admin::delete_topic(&self.0, request.into_inner(), deadline).await,
-        ))
-    }
-
-    async fn alter_topic(
-        &self,
-        request: Request<pb::AlterTopicRequest>,
-    ) -> Result<Response<pb::AdminReply>, Status> {
-        let deadline = self.authorize(&request)?.deadline;
-        Ok(respond(
-            admin::alter_topic(&self.0, request.into_inner(), deadline).await,
-        ))
-    }
-
-    async fn add_partitions(
-        &self,
-        request: Request<pb::AddPartitionsRequest>,
-    ) -> Result<Response<pb::AdminReply>, Status> {
-        let deadline = self.authorize(&request)?.deadline;
-        Ok(respond(
-            admin::add_partitions(&self.0, request.into_inner(), deadline).await,
-        ))
-    }
-
-    async fn move_partition(
-        &self,
-        request: Request<pb::MovePartitionRequest>,
-    ) -> Result<Response<pb::AdminReply>, Status> {
-        let deadline = context(&request)?.deadline;
-        Ok(respond(
-            admin::move_partition(&self.0, request.into_inner(), deadline).await,
-        ))
-    }
-
-    async fn describe_topic(
-        &self,
-        request: Request<pb::DescribeTopicRequest>,
-    ) -> Result<Response<pb::DescribeTopicReply>, Status> {
-        let context = self.authorize(&request)?;
-        Ok(respond(metadata::describe_topic(
-            &self.0,
-            &context,
-            &request.into_inner(),
-        )))
-    }
-
-    async fn node_status(
-        &self,
-        request: Request<pb::NodeStatusRequest>,
-    ) -> Result<Response<pb::NodeStatusReply>, Status> {
-        Ok(Response::new(
-            status::node_status(&self.0, request.into_inner()).await,
-        ))
-    }
-
-    async fn read_metrics(
-        &self,
-        _: Request<pb::ReadMetricsRequest>,
-    ) -> Result<Response<pb::ReadMetricsReply>, Status> {
-        Ok(Response::new(pb::ReadMetricsReply {
-            text: self.0.metrics.text(ExpositionFormat::Prometheus).await,
-        }))
-    }
-
-    async fn read_diagnostics(
-        &self,
-        _: Request<pb::ReadDiagnosticsRequest>,
-    ) -> Result<Response<pb::ReadDiagnosticsReply>, Status> {
-        Ok(Response::new(pb::ReadDiagnosticsReply {
-            config: self.0.settings.listing(),
-            log: raftline_config::logging::recent(),
-        }))
-    }
-
-    async fn list_clients(
-        &self,
-        _: Request<pb::ListClientsRequest>,
-    ) -> Result<Response<pb::ListClientsReply>, Status> {
-        Ok(Response::new(diagnostics::list_clients(&self.0)))
-    }
-
-    async fn get_log_level(
-        &self,
-        _: Request<pb::GetLogLevelRequest>,
-    ) -> Result<Response<pb::LogLevelReply>, Status> {
-        Ok(respond_with_result(diagnostics::log_level()))
-    }
-
-    async fn set_log_level(
-        &self,
-        request: Request<pb::SetLogLevelRequest>,
-    ) -> Result<Response<pb::LogLevelReply>, Status> {
-        Ok(respond_with_result(
-            diagnostics::set_log_level(&self.0, request.into_inner()).await,
-        ))
-    }
-
-    async fn transfer(
-        &self,
-        request: Request<pb::TransferRequest>,
-    ) -> Result<Response<pb::AdminReply>, Status> {
-        Ok(respond(
-            status::transfer(&self.0, request.into_inner()).await,
-        ))
-    }
-
-    async fn finalize_upgrade(
-        &self,
-        request: Request<pb::FinalizeUpgradeRequest>,
-    ) -> Result<Response<pb::FinalizeUpgradeReply>, Status> {
-        let deadline = context(&request)?.deadline;
-        Ok(respond(
-            admin::finalize_upgrade(&self.0, request.into_inner(), deadline).await,
-        ))
-    }
-
-    async fn remove_broker(
-        &self,
-        request: Request<pb::RemoveBrokerRequest>,
-    ) -> Result<Response<pb::AdminReply>, Status> {
-        let deadline = context(&request)?.deadline;
-        Ok(respond(
-            admin::remove_broker(&self.0, request.into_inner(), deadline).await,
-        ))
-    }
-
-    async fn count_voters(
-        &self,
-        request: Request<pb::CountVotersRequest>,
-    ) -> Result<Response<pb::AdminReply>, Status> {
-        let deadline = context(&request)?.deadline;
-        Ok(respond(
-            admin::count_voters(&self.0, request.into_inner(), deadline).await,
-        ))
-    }
-
-    async fn cordon_broker(
-        &self,
-        request: Request<pb::CordonBrokerRequest>,
-    ) -> Result<Response<pb::AdminReply>, Status> {
-        let deadline = context(&request)?.deadline;
-        Ok(respond(
-            admin::cordon_broker(&self.0, request.into_inner(), deadline).await,
-        ))
-    }
-
-    async fn prioritize_broker(
-        &self,
-        request: Request<pb::PrioritizeBrokerRequest>,
-    ) -> Result<Response<pb::AdminReply>, Status> {
-        let deadline = context(&request)?.deadline;
-        Ok(respond(
-            admin::prioritize_broker(&self.0, request.into_inner(), deadline).await,
-        ))
-    }
-
-    async fn recover_metadata(
-        &self,
-        request: Request<pb::RecoverMetadataRequest>,
-    ) -> Result<Response<pb::AdminReply>, Status> {
-        let deadline = context(&request)?.deadline;
-        Ok(respond(
-            admin::recover_metadata(&self.0, request.into_inner(), deadline).await,
-        ))
-    }
-
-    async fn recover_partition(
-        &self,
-        request: Request<pb::RecoverPartitionRequest>,
-    ) -> Result<Response<pb::AdminReply>, Status> {
-        let deadline = context(&request)?.deadline;
-        Ok(respond(
-            admin::recover_partition(&self.0, request.into_inner(), deadline).await,
-        ))
-    }
-
-    async fn snapshot_metadata(
-        &self,
-        request: Request<pb::SnapshotMetadataRequest>,
-    ) -> Result<Response<pb::AdminReply>, Status> {
-        let deadline = context(&request)?.deadline;
-        Ok(respond(
-            admin::snapshot_metadata(&self.0, request.into_inner(), deadline).await,
-        ))
-    }
-
-    async fn trust_clock(
-        &self,
-        _: Request<pb::TrustClockRequest>,
-    ) -> Result<Response<pb::TrustClockReply>, Status> {
-        let wall = self.0.clock_trust.restore().await;
-        Ok(Response::new(pb::TrustClockReply {
-            wall_time_ms: wall.0,
-        }))
-    }
-
     async fn list_consumer_groups(
-        &self,
+        self,
         request: Request<pb::ListConsumerGroupsRequest>,
     ) -> Result<Response<pb::ListConsumerGroupsReply>, Status> {
         let context = context(&request)?;
@@ -376,18 +161,8 @@ impl pb::broker_server::Broker for BrokerService {
         ))
     }
 
-    async fn describe_consumer_group(
-        &self,
-        request: Request<pb::DescribeConsumerGroupRequest>,
-    ) -> Result<Response<pb::DescribeConsumerGroupReply>, Status> {
-        let context = self.authorize(&request)?;
-        Ok(respond_with_result(
-            groups::describe_consumer_group(&self.0, &context, request.into_inner()).await,
-        ))
-    }
-
     async fn consumer_group_heartbeat(
-        &self,
+        self,
         request: Request<pb::ConsumerGroupHeartbeatRequest>,
     ) -> Result<Response<pb::ConsumerGroupHeartbeatReply>, Status> {
         let context = self.authorize(&request)?;
@@ -397,288 +172,6 @@ impl pb::broker_server::Broker for BrokerService {
         ))
     }
 
-    async fn hold_heartbeat(
-        &self,
-        request: Request<pb::HoldHeartbeatRequest>,
-    ) -> Result<Response<pb::HoldHeartbeatReply>, Status> {
-        let context = self.authorize(&request)?;
-        Ok(respond_with_result(
-            groups::hold_heartbeat(&self.0, &context, request.into_inner()).await,
-        ))
-    }
-
-    async fn commit_offsets(
-        &self,
-        request: Request<pb::CommitOffsetsRequest>,
-    ) -> Result<Response<pb::CommitOffsetsReply>, Status> {
-        let context = self.authorize(&request)?;
-        Ok(respond_with_result(
-            groups::commit_offsets(&self.0, &context, request.into_inner()).await,
-        ))
-    }
-
-    async fn fetch_offsets(
-        &self,
-        request: Request<pb::FetchOffsetsRequest>,
-    ) -> Result<Response<pb::FetchOffsetsReply>, Status> {
-        let context = self.authorize(&request)?;
-        Ok(respond_with_result(
-            groups::fetch_offsets(&self.0, &context, request.into_inner()).await,
-        ))
-    }
-
-    async fn delete_offsets(
-        &self,
-        request: Request<pb::DeleteOffsetsRequest>,
-    ) -> Result<Response<pb::DeleteOffsetsReply>, Status> {
-        let context = self.authorize(&request)?;
-        Ok(respond_with_result(
-            groups::delete_offsets(&self.0, &context, request.into_inner()).await,
-        ))
-    }
-
-    async fn delete_consumer_group(
-        &self,
-        request: Request<pb::DeleteConsumerGroupRequest>,
-    ) -> Result<Response<pb::AdminReply>, Status> {
-        let context = self.authorize(&request)?;
-        Ok(respond_with_result(
-            groups::delete_consumer_group(&self.0, &context, request.into_inner()).await,
-        ))
-    }
-
-    async fn init_transactions(
-        &self,
-        request: Request<pb::InitTransactionsRequest>,
-    ) -> Result<Response<pb::TransactionReply>, Status> {
-        self.authorize(&request)?;
-        Ok(respond_with_result(
-            transactions::init(&self.0, request.into_inner()).await,
-        ))
-    }
-
-    async fn commit_transaction_offsets(
-        &self,
-        request: Request<pb::CommitTransactionOffsetsRequest>,
-    ) -> Result<Response<pb::CommitOffsetsReply>, Status> {
-        let context = self.authorize(&request)?;
-        Ok(respond_with_result(
-            transactions::commit_offsets(&self.0, &context, request.into_inner()).await,
-        ))
-    }
-
-    async fn end_transaction(
-        &self,
-        request: Request<pb::EndTransactionRequest>,
-    ) -> Result<Response<pb::TransactionReply>, Status> {
-        self.authorize(&request)?;
-        Ok(respond_with_result(
-            transactions::end(&self.0, request.into_inner()).await,
-        ))
-    }
-
-    async fn list_transactions(
-        &self,
-        request: Request<pb::ListTransactionsRequest>,
-    ) -> Result<Response<pb::ListTransactionsReply>, Status> {
-        let context = context(&request)?;
-        Ok(respond_with_result(
-            transaction_admin::list(&self.0, &context, request.into_inner()).await,
-        ))
-    }
-
-    async fn describe_transaction(
-        &self,
-        request: Request<pb::DescribeTransactionRequest>,
-    ) -> Result<Response<pb::DescribeTransactionReply>, Status> {
-        let context = self.authorize(&request)?;
-        Ok(respond_with_result(
-            transaction_admin::describe(&self.0, &context, request.into_inner()).await,
-        ))
-    }
-
-    async fn abort_transaction(
-        &self,
-        request: Request<pb::AbortTransactionRequest>,
-    ) -> Result<Response<pb::AdminReply>, Status> {
-        self.authorize(&request)?;
-        Ok(respond_with_result(
-            transaction_admin::abort(&self.0, request.into_inner()).await,
-        ))
-    }
-
-    async fn describe_producers(
-        &self,
-        request: Request<pb::DescribeProducersRequest>,
-    ) -> Result<Response<pb::DescribeProducersReply>, Status> {
-        self.authorize(&request)?;
-        Ok(respond_with_result(
-            transaction_admin::describe_producers(&self.0, request.into_inner()).await,
-        ))
-    }
-
-    async fn abort_partition_transaction(
-        &self,
-        request: Request<pb::AbortPartitionTransactionRequest>,
-    ) -> Result<Response<pb::AdminReply>, Status> {
-        Ok(respond_with_result(
-            transaction_admin::abort_in_partition(&self.0, request.into_inner()).await,
-        ))
-    }
-
-    async fn register_schema(
-        &self,
-        request: Request<pb::RegisterSchemaRequest>,
-    ) -> Result<Response<pb::RegisterSchemaReply>, Status> {
-        let deadline = self.authorize(&request)?.deadline;
-        Ok(respond_with_result(
-            schemas::register_schema(&self.0, request.into_inner(), deadline).await,
-        ))
-    }
-
-    async fn check_schema(
-        &self,
-        request: Request<pb::CheckSchemaRequest>,
-    ) -> Result<Response<pb::CheckSchemaReply>, Status> {
-        let deadline = self.authorize(&request)?.deadline;
-        Ok(respond_with_result(
-            schemas::check_schema(&self.0, request.into_inner(), deadline).await,
-        ))
-    }
-
-    async fn get_schema(
-        &self,
-        request: Request<pb::GetSchemaRequest>,
-    ) -> Result<Response<pb::GetSchemaReply>, Status> {
-        let context = self.authorize(&request)?;
-        Ok(respond_with_result(
-            schemas::get_schema(&self.0, &context, request.into_inner()).await,
-        ))
-    }
-
-    async fn list_subjects(
-        &self,
-        request: Request<pb::ListSubjectsRequest>,
-    ) -> Result<Response<pb::ListSubjectsReply>, Status> {
-        let context = context(&request)?;
-        Ok(respond_with_result(
-            schemas::list_subjects(&self.0, &context, request.into_inner()).await,
-        ))
-    }
-
-    async fn delete_schema(
-        &self,
-        request: Request<pb::DeleteSchemaRequest>,
-    ) -> Result<Response<pb::DeleteSchemaReply>, Status> {
-        let deadline = self.authorize(&request)?.deadline;
-        Ok(respond_with_result(
-            schemas::delete_schema(&self.0, request.into_inner(), deadline).await,
-        ))
-    }
-
-    async fn describe_subject(
-        &self,
-        request: Request<pb::DescribeSubjectRequest>,
-    ) -> Result<Response<pb::DescribeSubjectReply>, Status> {
-        let deadline = self.authorize(&request)?.deadline;
-        Ok(respond_with_result(
-            schemas::describe_subject(&self.0, request.into_inner(), deadline).await,
-        ))
-    }
-
-    async fn alter_subject(
-        &self,
-        request: Request<pb::AlterSubjectRequest>,
-    ) -> Result<Response<pb::AdminReply>, Status> {
-        let deadline = self.authorize(&request)?.deadline;
-        Ok(respond_with_result(
-            schemas::alter_subject(&self.0, request.into_inner(), deadline).await,
-        ))
-    }
-
-    async fn list_users(
-        &self,
-        request: Request<pb::ListUsersRequest>,
-    ) -> Result<Response<pb::ListUsersReply>, Status> {
-        Ok(respond_with_result(
-            access::list_users(&self.0, &*context(&request)?, request.into_inner()).await,
-        ))
-    }
-
-    async fn set_user(
-        &self,
-        request: Request<pb::SetUserRequest>,
-    ) -> Result<Response<pb::AdminReply>, Status> {
-        Ok(respond_with_result(
-            access::set_user(&self.0, &*context(&request)?, request.into_inner()).await,
-        ))
-    }
-
-    async fn list_acls(
-        &self,
-        request: Request<pb::ListAclsRequest>,
-    ) -> Result<Response<pb::ListAclsReply>, Status> {
-        Ok(respond_with_result(
-            access::list_acls(&self.0, &*context(&request)?, request.into_inner()).await,
-        ))
-    }
-
-    async fn alter_acls(
-        &self,
-        request: Request<pb::AlterAclsRequest>,
-    ) -> Result<Response<pb::AdminReply>, Status> {
-        Ok(respond_with_result(
-            access::alter_acls(&self.0, &*context(&request)?, request.into_inner()).await,
-        ))
-    }
-
-    async fn test_acl(
-        &self,
-        request: Request<pb::TestAclRequest>,
-    ) -> Result<Response<pb::TestAclReply>, Status> {
-        Ok(respond_with_result(
-            access::test_acl(&self.0, &*context(&request)?, request.into_inner()).await,
-        ))
-    }
-
-    async fn list_table_bindings(
-        &self,
-        request: Request<pb::ListTableBindingsRequest>,
-    ) -> Result<Response<pb::ListTableBindingsReply>, Status> {
-        Ok(respond_with_result(
-            access::list_table_bindings(&self.0, &*context(&request)?, request.into_inner()).await,
-        ))
-    }
-
-    async fn bind_table(
-        &self,
-        request: Request<pb::TableBinding>,
-    ) -> Result<Response<pb::AdminReply>, Status> {
-        Ok(respond_with_result(
-            access::bind_table(&self.0, &*context(&request)?, request.into_inner()).await,
-        ))
-    }
-
-    async fn list_quotas(
-        &self,
-        request: Request<pb::ListQuotasRequest>,
-    ) -> Result<Response<pb::ListQuotasReply>, Status> {
-        Ok(respond_with_result(
-            access::list_quotas(&self.0, &*context(&request)?, request.into_inner()).await,
-        ))
-    }
-
-    async fn alter_quotas(
-        &self,
-        request: Request<pb::AlterQuotasRequest>,
-    ) -> Result<Response<pb::AdminReply>, Status> {
-        Ok(respond_with_result(
-            access::alter_quotas(&self.0, &*context(&request)?, request.into_inner()).await,
-        ))
-    }
-}
-
-impl BrokerService {
     /// Checks that the client has permission for every resource that the request names, and returns the request's
     /// context.
     fn authorize(

@@ -2,6 +2,8 @@
 
 use crate::errors::{self, PartitionName, display_name};
 use crate::{find_group, transactions};
+use raftline_admin::operations::open_transaction;
+use raftline_admin::table::Call;
 use raftline_coordinators::transactions::record::{Participant, TransactionState};
 use raftline_coordinators::transactions::types::{TransactionError, TransactionListing};
 use raftline_proto::access::Operation::Describe;
@@ -22,8 +24,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 pub(crate) async fn list(
-    broker: &Broker,
-    context: &RequestContext,
+    Call {
+        broker, context, ..
+    }: Call<'_>,
     request: ListTransactionsRequest,
 ) -> Result<ListTransactionsReply, Error> {
     let named = request
@@ -57,8 +60,9 @@ pub(crate) async fn list(
 }
 
 pub(crate) async fn describe(
-    broker: &Broker,
-    context: &RequestContext,
+    Call {
+        broker, context, ..
+    }: Call<'_>,
     request: DescribeTransactionRequest,
 ) -> Result<DescribeTransactionReply, Error> {
     let id = request.transactional_id;
@@ -95,7 +99,7 @@ pub(crate) async fn describe(
 }
 
 pub(crate) async fn abort(
-    broker: &Broker,
+    Call { broker, .. }: Call<'_>,
     request: AbortTransactionRequest,
 ) -> Result<AdminReply, Error> {
     let id = &request.transactional_id;
@@ -113,7 +117,7 @@ pub(crate) async fn abort(
 }
 
 pub(crate) async fn describe_producers(
-    broker: &Broker,
+    Call { broker, .. }: Call<'_>,
     request: DescribeProducersRequest,
 ) -> Result<DescribeProducersReply, Error> {
     let place = PartitionName {
@@ -140,7 +144,7 @@ pub(crate) async fn describe_producers(
 }
 
 pub(crate) async fn abort_in_partition(
-    broker: &Broker,
+    Call { broker, .. }: Call<'_>,
     request: AbortPartitionTransactionRequest,
 ) -> Result<AdminReply, Error> {
     let place = PartitionName {
@@ -220,19 +224,6 @@ pub(crate) async fn abort_in_partition(
         Err(_) => Err(refuse(
             "has already ended its transaction in that partition",
         )),
-    }
-}
-
-pub(crate) fn open_transaction(
-    producer: ProducerId,
-    first: Offset,
-    age: Duration,
-) -> OpenTransaction {
-    let age_ms = age.as_millis().try_into().unwrap_or(u64::MAX);
-    OpenTransaction {
-        producer_id: producer.0,
-        first_offset: first.0,
-        age_ms,
     }
 }
 

@@ -2,6 +2,7 @@
 
 use crate::errors::{self, display_name};
 use crate::groups;
+use raftline_admin::table::Call;
 use raftline_coordinators::consumer_groups::types::{Answer, GroupError, OffsetCommit};
 use raftline_coordinators::transactions::types::{Operation, TransactionError};
 use raftline_proto::api::{
@@ -19,7 +20,7 @@ use raftline_services::transactions::{
 use raftline_shard::controller::internal_topics::GROUPS;
 
 pub(crate) async fn init(
-    broker: &Broker,
+    Call { broker, .. }: Call<'_>,
     request: InitTransactionsRequest,
 ) -> Result<TransactionReply, Error> {
     let id = &request.transactional_id;
@@ -49,7 +50,7 @@ pub(crate) async fn init(
 /// The request is not forwarded, because forwarding retries it. A commit could then succeed unnoticed, and its retry
 /// be fenced. The client would take that error as proof that nothing was committed.
 pub(crate) async fn end(
-    broker: &Broker,
+    Call { broker, .. }: Call<'_>,
     request: EndTransactionRequest,
 ) -> Result<TransactionReply, Error> {
     let id = &request.transactional_id;
@@ -94,8 +95,9 @@ pub(crate) async fn end(
 }
 
 pub(crate) async fn commit_offsets(
-    broker: &Broker,
-    context: &RequestContext,
+    Call {
+        broker, context, ..
+    }: Call<'_>,
     request: CommitTransactionOffsetsRequest,
 ) -> Result<CommitOffsetsReply, Error> {
     let id = &request.transactional_id;

@@ -44,6 +44,9 @@ use axum::response::{IntoResponse, Redirect, Response};
 use axum::routing::{MethodRouter, delete, get, put};
 use axum::{Extension, Json};
 use parking_lot::Mutex;
+use raftline_admin::inspection::answer_cache::RecentAnswers;
+use raftline_admin::table::TypedOperation;
+use raftline_admin::{Admin, OperationError};
 use raftline_codec::Format;
 use raftline_listener::client_identity::ClientIdentity;
 use raftline_proto::access::{Operation, Resource};
@@ -54,9 +57,8 @@ use raftline_services::admission::permissions::RequiredPermission::{
 };
 use raftline_services::broker::Broker;
 use raftline_services::groups::router::AllGroups;
+use raftline_services::inquiry::documents::ReplicaLogState;
 use raftline_services::inquiry::{InquiryError, json_text};
-use raftline_services::inspection::ReplicaLogState;
-use raftline_services::inspection::answer_cache::RecentAnswers;
 use raftline_services::request::RequestContext;
 use raftline_services::request::Work::{Alter, Describe, Fetch, Produce};
 use raftline_shard::image::TopicImage;
@@ -96,6 +98,7 @@ type ReplicaLogStates = BTreeMap<NodeId, Result<Vec<Option<ReplicaLogState>>, In
 /// A console request that has passed authentication, ACLs and quotas, and the identity of its user.
 #[derive(Clone)]
 pub(crate) struct Viewer {
+    pub(crate) admin: Arc<Admin>,
     pub(crate) broker: Arc<Broker>,
     pub(crate) context: Arc<RequestContext>,
     pub(crate) console: Arc<Console>,
@@ -693,7 +696,28 @@ pub(crate) fn add_security_headers(headers: &mut HeaderMap) {
     }
 }
 
+impl From<OperationError> for HttpError {
+    fn from(error: OperationError) -> Self {
+        let message = error.to_string();
+
+        match error {
+            OperationError::Denied(_) => Self::new(StatusCode::FORBIDDEN, 403, message),
+            OperationError::NotFound(_) => not_found(message),
+            OperationError::External(_) | OperationError::Unavailable(_) => unavailable(message),
+            OperationError::Disabled(_)
+            | OperationError::Exists(_)
+            | OperationError::Invalid(_)
+            | OperationError::Malformed(_) => Self::unprocessable(422, message),
+        }
+    }
+}
+
 impl Viewer {
+    /// Runs a management operation with the viewer's permissions.
+    async fn call<O: TypedOperation>(&self, operation: O) -> Result<O::Response, OperationError> {
+        self.admin.call(&self.context, operation).await
+    }
+
     /// Looks up a topic. The permission is checked first, so that a denial does not reveal whether the topic exists.
     fn topic(&self, operation: Operation, name: &str) -> Result<Arc<TopicImage>, HttpError> {
         self.require(operation, Resource::topic(name))?;

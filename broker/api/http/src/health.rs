@@ -7,29 +7,32 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::IntoResponse;
 use axum::routing::get;
+use raftline_admin::Admin;
+use raftline_admin::health::Health;
 use raftline_proto::access::{Operation, Resource};
 use raftline_services::admission::permissions::RequiredPermission;
-use raftline_services::broker::Broker;
-use raftline_services::health::Health;
 use raftline_services::request::Work::Describe;
 use raftline_services::request::{ANONYMOUS, RequestContext};
 use serde::Serialize;
 use std::sync::Arc;
 
 pub(crate) fn routes(paths: Routes) -> Routes {
+    let admin = Arc::clone(&paths.admin);
     let at = |judge: fn(&Health) -> Vec<String>| {
         get(
-            async move |State(broker): State<Arc<Broker>>, client: HealthClient| {
-                health_response(&broker, &client, judge(&broker.health))
+            async move |State(admin): State<Arc<Admin>>, client: HealthClient| {
+                health_response(&admin, &client, judge(&admin.health))
             },
         )
+        .with_state(Arc::clone(&admin))
     };
 
     let safe_to_stop = get(
-        async |State(broker): State<Arc<Broker>>, client: HealthClient| {
-            health_response(&broker, &client, broker.health.not_safe_to_stop().await)
+        async |State(admin): State<Arc<Admin>>, client: HealthClient| {
+            health_response(&admin, &client, admin.health.not_safe_to_stop().await)
         },
-    );
+    )
+    .with_state(Arc::clone(&admin));
 
     paths
         .serve(
@@ -58,7 +61,7 @@ type HealthClient = Extension<Arc<RequestContext>>;
 /// Builds a health response. A client that is not logged in, or may not describe the cluster, gets the status without
 /// the reasons.
 fn health_response(
-    broker: &Broker,
+    admin: &Admin,
     client: &RequestContext,
     reasons: Vec<String>,
 ) -> impl IntoResponse + use<> {
@@ -70,6 +73,7 @@ fn health_response(
         warnings: Vec<String>,
     }
 
+    let broker = &admin.broker;
     let ok = reasons.is_empty();
     let status = if ok {
         StatusCode::OK
@@ -84,11 +88,11 @@ fn health_response(
             .admission
             .may(client, Operation::Describe, Resource::CLUSTER);
     let (reasons, warnings) = if is_told {
-        let mut warnings = broker.health.warnings();
-        warnings.extend(broker.health.machine_messages());
-        warnings.extend(broker.health.link_messages());
-        warnings.extend(broker.health.bucket_messages());
-        warnings.extend(broker.health.balancer_messages());
+        let mut warnings = admin.health.warnings();
+        warnings.extend(admin.health.machine_messages());
+        warnings.extend(admin.health.link_messages());
+        warnings.extend(admin.health.bucket_messages());
+        warnings.extend(admin.health.balancer_messages());
         (reasons, warnings)
     } else {
         Default::default()

@@ -29,6 +29,7 @@ use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use json::HttpError;
+use raftline_admin::Admin;
 use raftline_config::security::TlsMode;
 use raftline_listener::acceptor::{Connection, Incoming};
 use raftline_listener::client_identity::ClientIdentity;
@@ -49,12 +50,12 @@ use write_timeout::WriteTimeout;
 /// Serves the listener's connections until `closes` is cancelled, and then finishes the requests in progress.
 pub fn serve(
     mut incoming: Incoming,
-    broker: Arc<Broker>,
+    admin: Arc<Admin>,
     signposts: Arc<ListenerHints>,
     closes: CancellationToken,
 ) -> BoxFuture<'static, ()> {
     Box::pin(async move {
-        let router = router(&broker);
+        let router = router(&admin);
         let mut connections = JoinSet::new();
         loop {
             let accepted = tokio::select! {
@@ -70,7 +71,7 @@ pub fn serve(
 
             connections.spawn(
                 serve_connection(
-                    Arc::clone(&broker),
+                    Arc::clone(&admin.broker),
                     connection,
                     router.clone(),
                     Arc::clone(&signposts),
@@ -176,9 +177,9 @@ async fn serve_connection(
     }
 }
 
-fn router(broker: &Arc<Broker>) -> Router {
+fn router(admin: &Arc<Admin>) -> Router {
     let paths = Routes {
-        broker: Arc::clone(broker),
+        admin: Arc::clone(admin),
         router: Router::new(),
         audience: Audience::Programs,
     };
@@ -191,7 +192,7 @@ fn router(broker: &Arc<Broker>) -> Router {
         ..paths
     });
     let paths = schemas::console_routes(paths);
-    let router = paths.router.with_state(Arc::clone(broker));
+    let router = paths.router.with_state(Arc::clone(&admin.broker));
 
     router
         .method_not_allowed_fallback(json::no_such_method)
@@ -201,7 +202,7 @@ fn router(broker: &Arc<Broker>) -> Router {
 /// A builder for the HTTP router. It wraps every route in the checks for authentication, ACLs and quotas, so no route
 /// can bypass them.
 struct Routes {
-    broker: Arc<Broker>,
+    admin: Arc<Admin>,
     router: Router<Arc<Broker>>,
     /// The kind of client that the routes added next are meant for.
     audience: Audience,
@@ -240,7 +241,7 @@ impl Routes {
         methods: MethodRouter<Arc<Broker>>,
     ) -> Self {
         let asked = Endpoint {
-            broker: Arc::clone(&self.broker),
+            admin: Arc::clone(&self.admin),
             api,
             work,
             right,
@@ -256,7 +257,7 @@ impl Routes {
 /// The fixed properties of a route that the admission checks (authentication, ACLs and quotas) need.
 #[derive(Clone)]
 struct Endpoint {
-    broker: Arc<Broker>,
+    admin: Arc<Admin>,
     api: &'static str,
     work: Work,
     right: RequiredPermission,
@@ -276,12 +277,13 @@ async fn admit(State(asked): State<Endpoint>, request: Request, next: Next) -> R
 
 async fn handle_request(asked: Endpoint, mut request: Request, next: Next) -> Response {
     let Endpoint {
-        broker,
+        admin,
         api,
         work,
         right,
         audience,
     } = asked;
+    let broker = Arc::clone(&admin.broker);
 
     let visitor: Arc<ClientIdentity> = request
         .extensions_mut()
@@ -358,6 +360,7 @@ async fn handle_request(asked: Endpoint, mut request: Request, next: Next) -> Re
         let context = Arc::clone(&context);
         let login = authorization.and_then(|_| visitor.last_login());
         request.extensions_mut().insert(console::Viewer {
+            admin,
             broker,
             context,
             console,

@@ -5,14 +5,16 @@ use axum::extract::State;
 use axum::http::{HeaderMap, header};
 use axum::response::IntoResponse;
 use axum::routing::get;
+use raftline_admin::Admin;
+use raftline_admin::metrics::exposition::ExpositionFormat;
 use raftline_proto::access::Operation;
 use raftline_services::admission::permissions::RequiredPermission;
-use raftline_services::broker::Broker;
-use raftline_services::metrics::exposition::ExpositionFormat;
 use raftline_services::request::Work::Describe;
 use std::sync::Arc;
 
 pub(crate) fn routes(paths: Routes) -> Routes {
+    let admin = Arc::clone(&paths.admin);
+
     paths.serve(
         "/metrics",
         (
@@ -20,11 +22,11 @@ pub(crate) fn routes(paths: Routes) -> Routes {
             Describe,
             RequiredPermission::OnCluster(Operation::Describe),
         ),
-        get(metrics),
+        get(metrics).with_state(admin),
     )
 }
 
-async fn metrics(State(broker): State<Arc<Broker>>, headers: HeaderMap) -> impl IntoResponse {
+async fn metrics(State(admin): State<Arc<Admin>>, headers: HeaderMap) -> impl IntoResponse {
     let (format, media_type) =
         match super::header_text(&headers, "accept").contains("application/openmetrics-text") {
             true => (
@@ -39,6 +41,6 @@ async fn metrics(State(broker): State<Arc<Broker>>, headers: HeaderMap) -> impl 
 
     (
         [(header::CONTENT_TYPE, media_type)],
-        broker.metrics.text(format).await,
+        admin.metrics.text(format).await,
     )
 }

@@ -17,7 +17,7 @@ use raftline_kafka::uuid::Uuid;
 use raftline_proto::ids::{GroupId, NodeId};
 use raftline_proto::metadata::BrokerRecord;
 use raftline_services::inquiry::Inquiry;
-use raftline_services::inspection::ReplicaLogState;
+use raftline_services::inquiry::documents::ReplicaLogState;
 use raftline_services::replicas::ReplicaReport;
 use raftline_services::request::GRPC;
 use std::collections::BTreeMap;
@@ -108,7 +108,7 @@ async fn metadata_partition(
     let members: Vec<NodeId> = voters.iter().chain(learners.iter()).copied().collect();
     let inquiry = Inquiry::Replicas(vec![GroupId::COORDINATOR.0]);
     let answers = broker
-        .inspection
+        .forwarder
         .inquire_all::<Vec<Option<ReplicaLogState>>>(members, &inquiry)
         .await;
     let logs: BTreeMap<NodeId, (u64, u64)> = answers

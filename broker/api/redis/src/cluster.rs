@@ -91,7 +91,7 @@ fn running(broker: &Broker) -> BTreeSet<NodeId> {
 async fn ask_brokers(broker: &Broker) -> Arc<Nodes> {
     let asked = running(broker);
     let answers = broker
-        .inspection
+        .forwarder
         .inquire_all::<Option<(String, String)>>(asked.clone(), &Inquiry::RedisListener)
         .await;
     let addresses = answers.into_iter().filter_map(|(node, answer)| {

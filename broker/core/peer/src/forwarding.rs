@@ -213,6 +213,25 @@ impl RemoteBroker {
         })
     }
 
+    /// Sends the encoded request of a management operation, which is named by its gRPC service and method.
+    pub fn run_operation(
+        self,
+        (service, method): (&str, &str),
+        request: bytes::Bytes,
+    ) -> BoxFuture<'static, Result<pb::OperationReply, Status>> {
+        let request = pb::OperationRequest {
+            cluster_name: self.cluster_name,
+            service: service.to_owned(),
+            method: method.to_owned(),
+            request,
+        };
+
+        Box::pin(async move {
+            let reply = client(self.channel).run_operation(timed(request)).await?;
+            Ok(reply.into_inner())
+        })
+    }
+
     /// Lists the consumer groups that the broker coordinates.
     ///
     /// # Errors

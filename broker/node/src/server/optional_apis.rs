@@ -5,6 +5,7 @@
 )]
 
 use super::ServeError;
+use raftline_admin::Admin;
 use raftline_config::Config;
 use raftline_config::security::ListenerSecurity;
 use raftline_listener::acceptor::Incoming;
@@ -55,9 +56,9 @@ pub(super) async fn serve_kafka(
 }
 
 /// Installs the operations on cluster links, and returns the set of their background tasks.
-pub(super) fn start_links(config: &Config, broker: &Arc<Broker>) -> JoinSet<()> {
+pub(super) fn start_links(config: &Config, admin: &Admin) -> JoinSet<()> {
     #[cfg(feature = "kafka")]
-    let tasks = raftline_links::start(Arc::clone(broker), config.link_secrets_dir.clone());
+    let tasks = raftline_links::start(admin, config.link_secrets_dir.clone());
     #[cfg(not(feature = "kafka"))]
     let tasks = JoinSet::new();
 
@@ -66,12 +67,12 @@ pub(super) fn start_links(config: &Config, broker: &Arc<Broker>) -> JoinSet<()> 
 
 pub(super) async fn serve_http(
     incoming: Incoming,
-    broker: Arc<Broker>,
+    admin: Arc<Admin>,
     hints: Arc<ListenerHints>,
     stop: CancellationToken,
 ) {
     #[cfg(feature = "http")]
-    raftline_api_http::serve(incoming, broker, hints, stop).await;
+    raftline_api_http::serve(incoming, admin, hints, stop).await;
 }
 
 pub(super) async fn serve_redis(

@@ -4,6 +4,7 @@ use super::listeners::Listeners;
 use super::{ServeError, StartupContext, io, optional_apis};
 use crate::limits;
 use futures_util::FutureExt as _;
+use raftline_admin::Admin;
 use raftline_api_grpc::etcd;
 use raftline_api_grpc::peer_frames::GrpcConnections;
 use raftline_common::clock::Clock;
@@ -14,7 +15,6 @@ use raftline_identity::ballast;
 use raftline_listener::acceptor::Incoming;
 use raftline_listener::protocol_mismatch::ListenerHints;
 use raftline_peer::Peers;
-use raftline_services::broker::Broker;
 use std::sync::Arc;
 use tokio::task::{JoinError, JoinHandle, JoinSet};
 use tokio::time::timeout;
@@ -110,13 +110,14 @@ pub(super) fn start(
     }: StartupContext<'_>,
     peers: &Peers,
     engine: &Engine,
-    broker: &Arc<Broker>,
+    admin: &Arc<Admin>,
     listeners: Listeners,
 ) -> ServerTasks {
+    let broker = &admin.broker;
     let view = engine.view();
     let node = identity.node();
     let stop = &broker.stop;
-    let mut tasks = optional_apis::start_links(config, broker);
+    let mut tasks = optional_apis::start_links(config, admin);
     let told = listeners.advertised_addresses();
     let signposts = Arc::new(ListenerHints::new(clock, told.grpc, &told.kafka, told.http));
     let incoming = Incoming::new(
@@ -125,7 +126,7 @@ pub(super) fn start(
         config.security.grpc,
     )
     .for_grpc_only(Arc::clone(&signposts));
-    let native = grpc(incoming, broker, peers, engine, clock, stop);
+    let native = grpc(incoming, admin, peers, engine, clock, stop);
 
     let etcd = listeners
         .etcd
@@ -134,7 +135,7 @@ pub(super) fn start(
             enable_tcp_keepalive(&socket);
             let incoming = Incoming::new(socket, Arc::clone(&broker.slots.grpc), listener.security);
             let connections = etcd::connections(incoming, Arc::clone(broker), listener.security);
-            let gateway = etcd::gateway::Gateway::new(broker);
+            let gateway = etcd::gateway::Gateway::new(admin);
             http2_server()
                 .max_concurrent_streams(limits::ETCD_STREAMS_PER_CONNECTION_MAX)
                 .http2_keepalive_interval(Some(limits::ETCD_PING_INTERVAL))
@@ -162,7 +163,7 @@ pub(super) fn start(
                 Incoming::new(socket, Arc::clone(&broker.slots.http), config.security.http);
             tokio::spawn(optional_apis::serve_http(
                 incoming,
-                Arc::clone(broker),
+                Arc::clone(admin),
                 signposts,
                 http_closes.clone(),
             ))
@@ -181,6 +182,7 @@ pub(super) fn start(
     }
 
     broker.spawn_tasks(&mut tasks);
+    admin.spawn_tasks(&mut tasks);
     tasks.spawn(leader_broadcast::broadcast(Arc::clone(view), node, peers.outbox()).boxed());
 
     // Reserve the ballast before peers rely on this node, so that it can restart even if the disk fills up.
@@ -202,7 +204,7 @@ pub(super) fn start(
 
 fn grpc(
     incoming: Incoming,
-    broker: &Arc<Broker>,
+    admin: &Arc<Admin>,
     peers: &Peers,
     engine: &Engine,
     clock: Clock,
@@ -215,10 +217,10 @@ fn grpc(
         clock,
         stop.clone(),
     );
-    let incoming = GrpcConnections::new(incoming, Arc::clone(broker), peers.clone());
+    let incoming = GrpcConnections::new(incoming, Arc::clone(&admin.broker), peers.clone());
 
     http2_server()
-        .add_routes(raftline_api_grpc::routes(broker, peers))
+        .add_routes(raftline_api_grpc::routes(admin, peers))
         .serve_with_incoming_shutdown(incoming, stop.clone().cancelled_owned())
 }
 

@@ -9,12 +9,12 @@ use raftline_tiering::backup::PartitionBackup;
 use raftline_tiering::backup::cut::{Answer, Step};
 use serde::{Deserialize, Serialize};
 
-/// A query about backups. Each answer is a `Result` whose error is a `BackupError`.
+/// A query about backups. Each answer is a `Result` whose error is a `OperationError`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum BackupInquiry {
     /// Asks the controller for a backup. The answer is a packed `CreateBackupResponse`.
     Create { ticket: String, purpose: Purpose },
-    /// Asks the controller for a clean-up. The answer is a packed `CleanBucketResponse`.
+    /// Asks the controller for a clean-up. Only releases up to feature level 16 need it. The answer is a packed `CleanBucketResponse`.
     Clean { ticket: String },
     /// Asks a leader to perform a step for these Raft groups. The answer lists groups with their [`StepAnswer`].
     Step {
@@ -33,10 +33,6 @@ pub enum BackupInquiry {
     ReplaceMissing { attempt: u64, group: u64 },
     /// Tells the controller that the marks of backups have changed. The answer is null.
     MarksChanged,
-    /// Asks the controller to store settings, given a packed `ConfigureBackupsRequest`. The answer is the packed response.
-    Configure(Packed),
-    /// Asks the controller to adopt the brokers' bucket. The answer is a packed `AdoptBucketResponse`.
-    Adopt { ticket: String, accept_loss: bool },
 }
 
 /// The reason for a backup. Requests that share a backup get the last of their purposes in this order.
@@ -91,7 +87,15 @@ impl Packed {
     }
 
     pub(crate) fn of_message(message: &impl prost::Message) -> Self {
-        Self(STANDARD.encode(message.encode_to_vec()))
+        Self::of_bytes(&message.encode_to_vec())
+    }
+
+    pub fn of_bytes(bytes: &[u8]) -> Self {
+        Self(STANDARD.encode(bytes))
+    }
+
+    pub fn bytes(&self) -> Option<bytes::Bytes> {
+        STANDARD.decode(&self.0).ok().map(Into::into)
     }
 
     pub(crate) fn decode<T>(
@@ -102,7 +106,7 @@ impl Packed {
     }
 
     pub(crate) fn message<T: prost::Message + Default>(&self) -> Option<T> {
-        T::decode(STANDARD.decode(&self.0).ok()?.as_slice()).ok()
+        T::decode(self.bytes()?).ok()
     }
 }
 

@@ -5,8 +5,8 @@ use raftline_balancer::report::{LoadReport, ReplicaLoad, SlotLoad, Traffic, Usag
 use raftline_proto::ids::{GroupId, NodeId};
 use serde::{Deserialize, Serialize};
 
-/// A query of the balancer. Each answer is a `Result` whose error is a `BalancerError`. All variants but the first
-/// are the methods of `balancer.proto`, which the controller answers with the packed response.
+/// A query of the balancer. Each answer is a `Result` whose error is a `OperationError`. All variants but the first
+/// are the methods of `balancer.proto`, as releases up to feature level 16 forward them.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum BalancerInquiry {
     /// Asks any broker for its load report.

@@ -4,13 +4,14 @@ use crate::final_schemas::SchemaWait;
 use crate::limits::{CALLS_AT_ONCE, CREDENTIALS_INTERVAL, SOURCE_OPERATIONS_MAX};
 use futures_util::{StreamExt, stream};
 use parking_lot::Mutex;
+use raftline_admin::Admin;
+use raftline_admin::links::{LinkError, Links};
 use raftline_kafka_client::{ClientError, Credentials, Source, printable};
 use raftline_proto::ids::{GroupId, NodeId};
 use raftline_proto::links::LinkRecord;
 use raftline_proto::time::Monotonic;
 use raftline_services::broker::Broker;
 use raftline_services::cluster::Refused;
-use raftline_services::links::LinkError;
 use raftline_shard::image::MetadataImage;
 use raftline_shard::types::{ControllerCommand, LinkAction, LinkCommand};
 use std::collections::BTreeMap;
@@ -21,6 +22,7 @@ use tokio::sync::Semaphore;
 /// This broker's services, and its clients for the links' sources.
 pub struct LinkContext {
     pub broker: Arc<Broker>,
+    pub(crate) links: Arc<Links>,
     /// The limit on operators' requests that hold responses of a source.
     pub(crate) source_operations: Semaphore,
     pub(crate) schema_waits: Mutex<BTreeMap<String, SchemaWait>>,
@@ -53,9 +55,10 @@ impl Mode {
 }
 
 impl LinkContext {
-    pub(crate) fn new(broker: Arc<Broker>, secrets_dir: Option<PathBuf>) -> Self {
+    pub(crate) fn new(admin: &Admin, secrets_dir: Option<PathBuf>) -> Self {
         Self {
-            broker,
+            broker: Arc::clone(&admin.broker),
+            links: Arc::clone(&admin.links),
             source_operations: Semaphore::new(SOURCE_OPERATIONS_MAX),
             schema_waits: Mutex::default(),
             secrets_dir,

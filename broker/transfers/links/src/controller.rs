@@ -252,7 +252,6 @@ impl Worker {
 
                 let now_ms = self.context.now_ms();
                 self.context
-                    .broker
                     .links
                     .reports
                     .update(&self.link.name, |report| {
@@ -281,7 +280,7 @@ impl Worker {
     }
 
     async fn copy_schemas(&self, job: Job<'_>, problems: &mut Problems) -> Result<(), Problem> {
-        let reports = &self.context.broker.links.reports;
+        let reports = &self.context.links.reports;
         let begun_at_ms = self.context.now_ms();
         reports.update(&self.link.name, |report| {
             report.schemas_begun_at_ms = Some(begun_at_ms);
@@ -438,7 +437,6 @@ impl Worker {
         parts.insert(part, list);
         let all: BTreeSet<Problem> = parts.values().flatten().cloned().collect();
         self.context
-            .broker
             .links
             .reports
             .update(&self.link.name, |report| {
@@ -449,6 +447,6 @@ impl Worker {
 
 impl Drop for Worker {
     fn drop(&mut self) {
-        self.context.broker.links.reports.remove(&self.link.name);
+        self.context.links.reports.remove(&self.link.name);
     }
 }

@@ -5,10 +5,10 @@ use crate::problems::{Problem, Severity, WAIT, error, warning};
 use crate::settings::to_spec;
 use crate::statuses::Statuses;
 use crate::topics::{self, count};
+use raftline_admin::links::LinkError;
+use raftline_admin::links::status::{CopyState, PartitionStatus};
 use raftline_proto::link_api::{self as api, LinkState, PartitionState, TopicPhase};
 use raftline_proto::links::{CopyPhase, Cutover, LinkPhase, LinkRecord};
-use raftline_services::links::LinkError;
-use raftline_services::links::status::{CopyState, PartitionStatus};
 use raftline_shard::image::{MetadataImage, TopicImage};
 
 pub(crate) async fn list(context: &LinkContext) -> Result<api::ListLinksResponse, LinkError> {

@@ -33,16 +33,16 @@ mod verify;
 pub use context::LinkContext;
 
 use futures_util::FutureExt as _;
-use raftline_services::broker::Broker;
+use raftline_admin::Admin;
 use std::path::PathBuf;
 use std::sync::Arc;
 use tokio::task::JoinSet;
 
-/// Installs the operations of [`Broker::links`], and starts the tasks. The operations work until the tasks are dropped.
-pub fn start(broker: Arc<Broker>, secrets_dir: Option<PathBuf>) -> JoinSet<()> {
-    let context = Arc::new(LinkContext::new(broker, secrets_dir));
+/// Installs the operations of [`Admin::links`], and starts the tasks. The operations work until the tasks are dropped.
+pub fn start(admin: &Admin, secrets_dir: Option<PathBuf>) -> JoinSet<()> {
+    let context = Arc::new(LinkContext::new(admin, secrets_dir));
     let operations = Arc::downgrade(&context);
-    context.broker.links.install(operations);
+    context.links.install(operations);
 
     let mut tasks = JoinSet::new();
     tasks.spawn(records::run(Arc::clone(&context)).boxed());

@@ -11,10 +11,10 @@ use crate::problems::{Problem, Problems, warning};
 use crate::promotion::Scope;
 use crate::settings::Selection;
 use crate::topics;
+use raftline_admin::links::report::BrokerLinks;
 use raftline_proto::ids::GroupId;
 use raftline_proto::links::LinkRecord;
 use raftline_services::inquiry::Inquiry;
-use raftline_services::links::report::BrokerLinks;
 use std::collections::BTreeSet;
 
 /// Warns of the losses of a failover that this cluster knows without the source.
@@ -57,7 +57,7 @@ async fn reported(context: &LinkContext, link: &LinkRecord) -> Option<Vec<Proble
     let inquiry = Inquiry::Links(Some(link.name.clone()));
     let asking = context
         .broker
-        .inspection
+        .forwarder
         .inquire::<BrokerLinks>(controller, inquiry);
 
     let (mut answer, _) = Box::pin(asking).await.ok()?;

@@ -1,10 +1,10 @@
 //! Builds the findings that operators see, and bounds their lists.
 
 use crate::limits::PROBLEMS_PER_CODE_MAX;
+use raftline_admin::links::LinkError;
+pub(crate) use raftline_admin::links::report::{Problem, Severity};
 use raftline_kafka_client::{ClientError, ErrorCode, printable};
 use raftline_proto::link_api as api;
-use raftline_services::links::LinkError;
-pub(crate) use raftline_services::links::report::{Problem, Severity};
 use std::collections::BTreeMap;
 use std::fmt::Display;
 

@@ -9,9 +9,9 @@ use crate::problems::{Problem, Problems, Severity, WAIT, error, warning};
 use crate::settings::Job;
 use crate::statuses::Statuses;
 use crate::{access, final_schemas, topics};
+use raftline_admin::links::status::PartitionStatus;
 use raftline_kafka_client::{GroupListing, OffsetKind, Stability};
 use raftline_proto::ids::Offset;
-use raftline_services::links::status::PartitionStatus;
 use raftline_shard::image::{MetadataImage, TopicImage};
 use std::sync::Arc;
 
@@ -249,7 +249,7 @@ fn still_written(name: &str) -> Problem {
 mod tests {
     use super::*;
     use crate::statuses::tests::status;
-    use raftline_services::links::status::CopyState;
+    use raftline_admin::links::status::CopyState;
 
     #[test]
     fn only_a_complete_and_stable_copy_is_promoted() {

@@ -8,6 +8,7 @@ use crate::limits::{CUTOVER_INTERVAL, READ_ONLY_TIMEOUT};
 use crate::operations::check_level;
 use crate::problems::{Problem, Problems, error, source_error, unreachable_source};
 use crate::settings::{Selection, identify_source, to_record};
+use raftline_admin::links::LinkError;
 use raftline_coordinators::consumer_groups::limits::EXPRESSION_BYTES_MAX;
 use raftline_kafka_client::{Source, printable};
 use raftline_proto::ids::{GroupId, NodeId};
@@ -17,9 +18,8 @@ use raftline_proto::link_api::{
 };
 use raftline_proto::time::Timestamp;
 use raftline_services::inquiry::Inquiry;
-use raftline_services::inspection::ReplicaLogState;
+use raftline_services::inquiry::documents::ReplicaLogState;
 use raftline_services::limits::ROWS_MAX;
-use raftline_services::links::LinkError;
 use raftline_shard::image::{MetadataImage, TopicImage};
 use raftline_shard::limits::LINK_COMMAND_TOPICS_MAX;
 use raftline_shard::topic_configs::links::READ_ONLY;
@@ -272,7 +272,7 @@ async fn read_only_groups(context: &LinkContext, groups: &[u64]) -> Vec<u64> {
     let nodes: Vec<_> = broker.view.image().brokers.keys().copied().collect();
     let inquiry = Inquiry::Writable(groups.to_vec());
     let answers = broker
-        .inspection
+        .forwarder
         .inquire_all::<BTreeSet<u64>>(nodes, &inquiry)
         .await;
 
@@ -305,7 +305,7 @@ async fn local_ends(context: &LinkContext, groups: &[u64]) -> BTreeMap<u64, u64>
         for chunk in groups.chunks(ROWS_MAX) {
             let inquiry = Inquiry::Replicas(chunk.to_vec());
             let answer = broker
-                .inspection
+                .forwarder
                 .inquire::<Vec<Option<ReplicaLogState>>>(leader, inquiry)
                 .await;
             let (states, _) = answer.unwrap_or_default();

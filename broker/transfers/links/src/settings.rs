@@ -4,11 +4,11 @@ use crate::context::LinkContext;
 use crate::limits::PATTERN_BYTES_MAX;
 use crate::pattern::Pattern;
 use crate::problems::{Problem, error, unreachable_source};
+use raftline_admin::links::LinkError;
 use raftline_kafka_client::{Metadata, Source, TopicMetadata, printable};
 use raftline_proto::limits::LINK_LIST_ITEMS_MAX;
 use raftline_proto::link_api::LinkSpec;
 use raftline_proto::links::{LinkPhase, LinkRecord};
-use raftline_services::links::LinkError;
 use raftline_shard::controller::internal_topics::is_internal;
 
 /// Everything that one copy of a link's metadata works with.

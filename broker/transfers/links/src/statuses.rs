@@ -1,11 +1,11 @@
 //! Gathers the progress of linked partitions from all brokers.
 
 use crate::context::LinkContext;
+use raftline_admin::links::report::{BrokerLinks, LinkReport};
+use raftline_admin::links::status::{CopyState, PartitionStatus};
 use raftline_machines::links::offsets::CopyPosition;
 use raftline_proto::ids::{GroupId, Offset};
 use raftline_services::inquiry::Inquiry;
-use raftline_services::links::report::{BrokerLinks, LinkReport};
-use raftline_services::links::status::{CopyState, PartitionStatus};
 use raftline_shard::image::{MetadataImage, TopicImage};
 use std::collections::BTreeMap;
 
@@ -28,7 +28,7 @@ impl Statuses {
         let nodes: Vec<_> = image.brokers.keys().copied().collect();
         let inquiry = Inquiry::Links(link.map(str::to_owned));
         let answers = broker
-            .inspection
+            .forwarder
             .inquire_all::<BrokerLinks>(nodes, &inquiry)
             .await;
 

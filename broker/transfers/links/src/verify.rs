@@ -17,12 +17,12 @@ use comparison::Comparison;
 use cursor::{Cursor, Scope};
 use limits::{CALL_TIME, CALLS_MAX, PAGES_MAX};
 use logs::Logs;
+use raftline_admin::links::LinkError;
 use raftline_kafka_client::{OffsetKind, printable};
 use raftline_proto::ids::Offset;
 use raftline_proto::link_api::{VerifyLinkRequest, VerifyLinkResponse};
 use raftline_proto::links::{CopyPhase, LinkRecord};
 use raftline_proto::time::Timestamp;
-use raftline_services::links::LinkError;
 use std::sync::Arc;
 use tokio::sync::{Semaphore, SemaphorePermit};
 

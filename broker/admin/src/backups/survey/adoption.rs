@@ -3,14 +3,15 @@
 use super::comparison::{Answers, Comparison};
 use super::warnings::{first_failure, named, split_cause};
 use super::{Memory, Verdict};
+use crate::OperationError;
+use crate::backups::Destination;
 use crate::backups::host::Host;
 use crate::backups::limits::{ADOPTION_RETRY_PAUSE, SURVEY_WAIT};
-use crate::backups::{BackupError, Destination};
-use crate::inquiry::survey::Origin;
 use futures_util::{StreamExt, stream};
 use raftline_proto::backup_api as api;
 use raftline_proto::backups::BucketId;
 use raftline_proto::ids::{GroupId, Offset};
+use raftline_services::inquiry::survey::Origin;
 use raftline_tiering::backup::cut::{BackupHost, Interruption};
 use raftline_tiering::backup::inspection::Findings;
 use raftline_tiering::bucket::Bucket;
@@ -40,7 +41,7 @@ impl Host<'_> {
         memory: &mut Memory,
         answers: &Answers,
         comparison: &Comparison,
-    ) -> Result<Verdict, BackupError> {
+    ) -> Result<Verdict, OperationError> {
         let node = self.service.node;
         let Some(sighting) = answers
             .sighting(node)
@@ -98,7 +99,7 @@ impl Host<'_> {
     pub(in crate::backups) async fn adopt_bucket(
         &self,
         accept_loss: bool,
-    ) -> Result<api::AdoptBucketResponse, BackupError> {
+    ) -> Result<api::AdoptBucketResponse, OperationError> {
         let service = self.service;
         let mut memory = self.memory().await?;
 
@@ -111,7 +112,7 @@ impl Host<'_> {
         memory.question.search.is_adopting = false;
 
         let refuse = |cause: String| {
-            BackupError::Invalid(format!("the bucket was not adopted, because {cause}"))
+            OperationError::Invalid(format!("the bucket was not adopted, because {cause}"))
         };
         if let Some(cause) = disagreement(&answers, &comparison) {
             return Err(refuse(cause));
@@ -169,7 +170,7 @@ impl Host<'_> {
         &self,
         memory: &mut Memory,
         marker: Option<BucketId>,
-    ) -> Result<BucketId, BackupError> {
+    ) -> Result<BucketId, OperationError> {
         let guard = self
             .service
             .tiering
@@ -185,7 +186,7 @@ impl Host<'_> {
         Ok(id)
     }
 
-    async fn holdings(&self) -> Result<Holdings, BackupError> {
+    async fn holdings(&self) -> Result<Holdings, OperationError> {
         let Destination { bucket, .. } = self.service.destination()?;
         let image = self.confirmed_image().await.ok_or(Interruption::Deposed)?;
         let bucket = &bucket;
@@ -222,7 +223,7 @@ impl Host<'_> {
 
     /// Returns whether the bucket has objects that this cluster's logs do not account for. A deleted topic's objects
     /// count too, because they look like those of a topic that the original created after the copy.
-    async fn has_unknown_uploads(&self) -> Result<bool, BackupError> {
+    async fn has_unknown_uploads(&self) -> Result<bool, OperationError> {
         let Destination {
             bucket, cluster, ..
         } = self.service.destination()?;
@@ -254,7 +255,7 @@ impl Host<'_> {
         bucket: &Arc<dyn Bucket>,
         folder: Folder,
         group: GroupId,
-    ) -> Result<Option<(Inventory, Offset)>, BackupError> {
+    ) -> Result<Option<(Inventory, Offset)>, OperationError> {
         let Some(live) = Box::pin(self.live_partition(group)).await else {
             return Ok(None);
         };

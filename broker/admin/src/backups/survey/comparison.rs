@@ -1,7 +1,7 @@
 //! Finds out from the brokers' answers which of them share a bucket.
 
-use crate::inquiry::survey::{BucketReport, Report, Search, SearchOutcome, Sighting};
 use raftline_proto::ids::NodeId;
+use raftline_services::inquiry::survey::{BucketReport, Report, Search, SearchOutcome, Sighting};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The answers to one question.
@@ -200,7 +200,7 @@ impl Comparison {
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
-    use crate::inquiry::survey::BackupOptions;
+    use raftline_services::inquiry::survey::BackupOptions;
 
     const MARKER: u128 = 7;
 

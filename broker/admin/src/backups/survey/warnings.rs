@@ -2,11 +2,11 @@
 
 use super::Verdict;
 use super::comparison::{Answers, Comparison};
-use crate::inquiry::survey::SearchOutcome;
-use crate::tiering::guard::MARKER_ADVICE;
-use crate::tiering::warnings::BucketWarning;
 use raftline_proto::backups::{BackupSettings, BackupState, BucketId};
 use raftline_proto::ids::NodeId;
+use raftline_services::inquiry::survey::SearchOutcome;
+use raftline_services::tiering::guard::MARKER_ADVICE;
+use raftline_services::tiering::warnings::BucketWarning;
 use std::collections::{BTreeMap, BTreeSet};
 
 type OptionText = fn(&BackupSettings) -> String;

@@ -19,8 +19,8 @@ use futures_util::{StreamExt, stream};
 use http_body_util::{BodyExt, BodyStream, StreamBody};
 use hyper::body::Body as _;
 use monitoring::Probe;
+use raftline_admin::Admin;
 use raftline_listener::connection_security::ConnectionInfo;
-use raftline_services::broker::Broker;
 pub(crate) use request_body::JsonRequest;
 use std::convert::Infallible;
 use std::future::poll_fn;
@@ -37,16 +37,16 @@ use tonic::service::Routes;
 /// The HTTP service of the etcd listener.
 #[derive(Clone)]
 pub struct Gateway {
-    broker: Arc<Broker>,
+    admin: Arc<Admin>,
     grpc: Routes,
 }
 
 impl Gateway {
     /// Creates the service. Its server must accept HTTP/1.1 as well as HTTP/2.
-    pub fn new(broker: &Arc<Broker>) -> Self {
+    pub fn new(admin: &Arc<Admin>) -> Self {
         Self {
-            broker: Arc::clone(broker),
-            grpc: super::routes(broker).prepare(),
+            admin: Arc::clone(admin),
+            grpc: super::routes(&admin.broker).prepare(),
         }
     }
 
@@ -68,7 +68,7 @@ impl Gateway {
             }
 
             let headers = request.into_parts().0.headers;
-            return probe.serve(&self.broker, &identity, headers).await;
+            return probe.serve(&self.admin, &identity, headers).await;
         }
 
         let (uri, method) = paths::find(request.uri().path())?;

@@ -37,7 +37,7 @@ impl Cluster for EtcdService {
         let image = self.0.view.image();
         let urls = self
             .0
-            .inspection
+            .forwarder
             .inquire_all::<Option<String>>(image.brokers.keys().copied(), &Inquiry::EtcdUrl);
         let mut urls = urls.await;
         let members = image.brokers.values().map(|broker| Member {

@@ -4,6 +4,7 @@ use super::group_errors::{not_empty, other_protocol, refusal};
 use super::listing::info;
 use crate::errors;
 use crate::limits::HEARTBEAT_HOLD_MAX;
+use raftline_admin::table::Call;
 use raftline_coordinators::consumer_groups::limits::NAME_BYTES_MAX;
 use raftline_coordinators::consumer_groups::record::Assignment;
 use raftline_coordinators::consumer_groups::types::{
@@ -67,8 +68,9 @@ fn check_name(group: &str) -> Result<(), Error> {
 }
 
 pub(crate) async fn describe_consumer_group(
-    broker: &Broker,
-    context: &RequestContext,
+    Call {
+        broker, context, ..
+    }: Call<'_>,
     request: DescribeConsumerGroupRequest,
 ) -> Result<DescribeConsumerGroupReply, Error> {
     let shown = |mut reply: DescribeConsumerGroupReply| {
@@ -253,8 +255,9 @@ pub(crate) async fn consumer_group_heartbeat(
 }
 
 pub(crate) async fn hold_heartbeat(
-    broker: &Broker,
-    context: &RequestContext,
+    Call {
+        broker, context, ..
+    }: Call<'_>,
     request: HoldHeartbeatRequest,
 ) -> Result<HoldHeartbeatReply, Error> {
     let HoldHeartbeatRequest {
@@ -290,8 +293,9 @@ pub(crate) async fn hold_heartbeat(
 }
 
 pub(crate) async fn commit_offsets(
-    broker: &Broker,
-    context: &RequestContext,
+    Call {
+        broker, context, ..
+    }: Call<'_>,
     request: CommitOffsetsRequest,
 ) -> Result<CommitOffsetsReply, Error> {
     let submit = |commit| async {
@@ -398,8 +402,9 @@ fn is_of_earlier_topic(broker: &Broker, context: &RequestContext, asked: &Commit
 }
 
 pub(crate) async fn fetch_offsets(
-    broker: &Broker,
-    context: &RequestContext,
+    Call {
+        broker, context, ..
+    }: Call<'_>,
     request: FetchOffsetsRequest,
 ) -> Result<FetchOffsetsReply, Error> {
     let group = request.group;
@@ -459,8 +464,9 @@ fn unstable_offset(group: &str, TopicPartition { topic, partition }: &TopicParti
 }
 
 pub(crate) async fn delete_offsets(
-    broker: &Broker,
-    context: &RequestContext,
+    Call {
+        broker, context, ..
+    }: Call<'_>,
     request: DeleteOffsetsRequest,
 ) -> Result<DeleteOffsetsReply, Error> {
     let group = request.group;
@@ -482,8 +488,9 @@ pub(crate) async fn delete_offsets(
 }
 
 pub(crate) async fn delete_consumer_group(
-    broker: &Broker,
-    context: &RequestContext,
+    Call {
+        broker, context, ..
+    }: Call<'_>,
     request: DeleteConsumerGroupRequest,
 ) -> Result<AdminReply, Error> {
     let group = request.group;

@@ -2,9 +2,10 @@
 
 use super::{Empty, ViewQuery, ViewResult, Viewer, list_view, listing, not_found, unavailable};
 use crate::json::HttpError;
+use raftline_admin::OperationError;
+use raftline_admin::inspection::answer_cache::RecentAnswers;
+use raftline_admin::operations::backups as operations;
 use raftline_proto::backup_api as pb;
-use raftline_services::backups::BackupError;
-use raftline_services::inspection::answer_cache::RecentAnswers;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,11 +14,11 @@ use std::time::Duration;
 /// The answers that all open pages share.
 #[derive(Default)]
 pub(super) struct BucketAnswers {
-    backups: RecentAnswers<(), Result<pb::ListBackupsResponse, BackupError>>,
-    descriptions: RecentAnswers<String, Result<pb::DescribeBackupResponse, BackupError>>,
+    backups: RecentAnswers<(), Result<pb::ListBackupsResponse, OperationError>>,
+    descriptions: RecentAnswers<String, Result<pb::DescribeBackupResponse, OperationError>>,
     /// By the id of each listed backup. A backup never changes, so its description is read once.
     omissions: tokio::sync::Mutex<BTreeMap<String, BackupOmissions>>,
-    uploads: RecentAnswers<(), Result<pb::DescribeBucketResponse, BackupError>>,
+    uploads: RecentAnswers<(), Result<pb::DescribeBucketResponse, OperationError>>,
 }
 
 #[derive(Serialize)]
@@ -80,7 +81,7 @@ struct MissingBucket {
 /// Lists the backups, newest first.
 pub(super) async fn list(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
     let now = viewer.broker.clock.monotonic();
-    let asked = Box::pin(viewer.broker.backups.list(pb::ListBackupsRequest {}));
+    let asked = Box::pin(viewer.call(operations::ListBackups(pb::ListBackupsRequest {})));
     let answer = viewer
         .console
         .bucket
@@ -157,12 +158,9 @@ pub(super) async fn describe(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
 /// Lists the uploads of each topic, with the failing ones first. It works during an outage of the bucket.
 pub(super) async fn uploads(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
     let now = viewer.broker.clock.monotonic();
-    let asked = Box::pin(
-        viewer
-            .broker
-            .backups
-            .describe_bucket(pb::DescribeBucketRequest::default()),
-    );
+    let asked = Box::pin(viewer.call(operations::DescribeBucket(
+        pb::DescribeBucketRequest::default(),
+    )));
     let answer = viewer.console.bucket.uploads.get(now, (), asked).await;
     let mut topics: Vec<_> = match &*answer {
         Ok(response) => response.topics.iter().collect(),
@@ -179,13 +177,13 @@ pub(super) async fn uploads(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
 async fn description(
     viewer: &Viewer,
     id: &str,
-) -> Arc<Result<pb::DescribeBackupResponse, BackupError>> {
+) -> Arc<Result<pb::DescribeBackupResponse, OperationError>> {
     let now = viewer.broker.clock.monotonic();
     let request = pb::DescribeBackupRequest {
         id: id.to_owned(),
         with_partitions: false,
     };
-    let asked = Box::pin(viewer.broker.backups.describe(request));
+    let asked = Box::pin(viewer.call(operations::DescribeBackup(request)));
 
     viewer
         .console
@@ -240,8 +238,8 @@ fn first_error(topic: &pb::BucketTopic) -> Option<&str> {
 }
 
 /// Returns an empty list with its reason if the cluster has no bucket, because that is not a failure.
-fn failed_list(error: &BackupError) -> ViewResult {
-    let BackupError::Disabled(reason) = error else {
+fn failed_list(error: &OperationError) -> ViewResult {
+    let OperationError::Disabled(reason) = error else {
         return Err(refusal(error));
     };
 
@@ -254,13 +252,10 @@ fn failed_list(error: &BackupError) -> ViewResult {
     ))
 }
 
-fn refusal(error: &BackupError) -> HttpError {
+fn refusal(error: &OperationError) -> HttpError {
     match error {
-        BackupError::Disabled(message) | BackupError::NotFound(message) => not_found(message),
-        BackupError::Exists(message) | BackupError::Invalid(message) => {
-            HttpError::unprocessable(422, message.clone())
-        }
-        BackupError::Bucket(message) | BackupError::Unavailable(message) => unavailable(message),
+        OperationError::Disabled(message) => not_found(message),
+        error => error.clone().into(),
     }
 }
 

@@ -2,15 +2,15 @@
 
 mod documents;
 
-use super::{Action, Done, ViewQuery, ViewResult, Viewer, done, not_found, unavailable};
+use super::{Action, Done, ViewQuery, ViewResult, Viewer, done};
 use crate::json::{HttpError, JsonBody};
 use crate::limits::ROWS_MAX;
 use axum::Json;
-use axum::http::StatusCode;
 use documents::{BalancerState, RebalancePreview};
+use raftline_admin::OperationError;
+use raftline_admin::operations::balancer::{Cancel, Configure, Describe, Plan, Start};
 use raftline_proto::balancer_api as pb;
 use raftline_proto::ids::NodeId;
-use raftline_services::balancer::BalancerError;
 use raftline_services::inquiry::json_text;
 use serde::{Deserialize, Serialize};
 
@@ -35,12 +35,7 @@ pub(super) async fn describe(viewer: &Viewer, _: &ViewQuery) -> ViewResult {
         moves_max: ROWS_MAX.try_into().ok(),
         ..<_>::default()
     };
-    let state = viewer
-        .broker
-        .balancer
-        .describe(&viewer.context, request)
-        .await
-        .map_err(refusal)?;
+    let state = viewer.call(Describe(request)).await?;
 
     Ok(json_text(&BalancerState::from(state)))
 }
@@ -50,24 +45,19 @@ pub(super) async fn preview(viewer: &Viewer, _: &ViewQuery) -> ViewResult {
         moves_max: ROWS_MAX.try_into().ok(),
         ..<_>::default()
     };
-    let plan = viewer
-        .broker
-        .balancer
-        .plan(&viewer.context, request)
-        .await
-        .map_err(refusal)?;
+    let plan = viewer.call(Plan(request)).await?;
 
     Ok(json_text(&RebalancePreview::from(plan)))
 }
 
 pub(super) async fn start(Action(viewer, _): Action) -> Done {
-    let result = viewer.broker.balancer.start(pb::StartRequest {}).await;
-    result.map(done).map_err(refusal)
+    let result = viewer.call(Start(pb::StartRequest {})).await;
+    Ok(done(result?))
 }
 
 pub(super) async fn cancel(Action(viewer, _): Action) -> Result<Json<Cancellation>, HttpError> {
-    let result = viewer.broker.balancer.cancel(pb::CancelRequest {}).await;
-    let cancelled = result.map_err(refusal)?.was_running;
+    let result = viewer.call(Cancel(pb::CancelRequest {})).await;
+    let cancelled = result?.was_running;
 
     Ok(Json(Cancellation { cancelled }))
 }
@@ -81,8 +71,8 @@ pub(super) async fn switch(
         ..<_>::default()
     };
 
-    let result = viewer.broker.balancer.configure(request).await;
-    result.map(done).map_err(refusal)
+    let result = viewer.call(Configure(request)).await;
+    Ok(done(result?))
 }
 
 /// Stops the balancer from moving replicas to a broker. A cluster that is not upgraded yet needs no mark.
@@ -92,20 +82,9 @@ pub(super) async fn mark_drained(viewer: &Viewer, node: NodeId) -> Result<(), Ht
         ..<_>::default()
     };
 
-    match viewer.broker.balancer.configure(request).await {
-        Ok(_) | Err(BalancerError::Disabled(_)) => Ok(()),
-        Err(error) => Err(refusal(error)),
-    }
-}
-
-fn refusal(error: BalancerError) -> HttpError {
-    match error {
-        BalancerError::Disabled(message) | BalancerError::Invalid(message) => {
-            HttpError::unprocessable(422, message)
-        }
-        BalancerError::Denied(message) => HttpError::new(StatusCode::FORBIDDEN, 403, message),
-        BalancerError::NotFound(message) => not_found(message),
-        BalancerError::Unavailable(message) => unavailable(message),
+    match viewer.call(Configure(request)).await {
+        Ok(_) | Err(OperationError::Disabled(_)) => Ok(()),
+        Err(error) => Err(error.into()),
     }
 }
 

@@ -10,7 +10,7 @@ use axum::Json;
 use raftline_proto::ids::{NodeId, PartitionIndex};
 use raftline_proto::metadata::PartitionRecord;
 use raftline_services::inquiry::Inquiry;
-use raftline_services::inspection::{BrokerConfig, ReplicaLogState};
+use raftline_services::inquiry::documents::{BrokerConfig, ReplicaLogState};
 use raftline_shard::controller::broker_configs::{CORDONED_LOG_DIRS, LEADER_PRIORITY};
 use raftline_shard::image::MetadataImage;
 use raftline_shard::types::{ControllerCommand, Pinning};
@@ -76,19 +76,21 @@ pub(super) struct DrainProgress {
 
 /// Returns every broker's samples of the last hour.
 pub(super) async fn history(viewer: &Viewer, _: &ViewQuery) -> ViewResult {
-    Ok(whole_list(viewer.broker.inspection.cluster_history().await))
+    Ok(whole_list(viewer.admin.inspection.cluster_history().await))
 }
 
 /// Lists the startup options of one broker, by default this one.
 pub(super) async fn configs(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
-    let inspection = &viewer.broker.inspection;
+    let inspection = &viewer.admin.inspection;
     if query.number.is_none() {
         let render = || whole_list(inspection.own_configs());
         return Ok(viewer.console.broker_configs.get_or_init(render).clone());
     }
 
     let node = find_broker(viewer, query)?;
-    let answer = inspection
+    let answer = viewer
+        .broker
+        .forwarder
         .inquire::<Vec<BrokerConfig>>(node, Inquiry::Configs)
         .await;
     let (rows, _) = answer.map_err(|error| {
@@ -111,7 +113,7 @@ pub(super) async fn replicas(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
 
     let inquiry = Inquiry::Replicas(shown.iter().map(|(.., record)| record.group.0).collect());
     let answer = broker
-        .inspection
+        .forwarder
         .inquire::<Vec<Option<ReplicaLogState>>>(node, inquiry)
         .await;
     let mut logs = answer.unwrap_or_default().0.into_iter();
@@ -175,7 +177,7 @@ pub(super) async fn moves(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
 
     let inquiry = Inquiry::Replicas(shown.iter().map(|(.., record)| record.group.0).collect());
     let logs = broker
-        .inspection
+        .forwarder
         .inquire_all::<Vec<Option<ReplicaLogState>>>(nodes, &inquiry)
         .await;
     let rows = shown
@@ -221,7 +223,7 @@ pub(super) async fn cancel_move(Action(viewer, query): Action) -> Done {
 
 pub(super) async fn preview_drain(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
     let node = find_broker(viewer, query)?;
-    let plan = viewer.broker.balancer.plan_drain(node).await;
+    let plan = viewer.admin.plan_drain(&viewer.context, node).await;
 
     let rows = plan.moves.iter().take(ROWS_MAX).map(|step| {
         let target = step.to.iter().find(|node| !step.from.contains(node));
@@ -251,7 +253,7 @@ pub(super) async fn preview_drain(viewer: &Viewer, query: &ViewQuery) -> ViewRes
 /// Starts moves off a broker for up to `DRAIN_STEP_TIME`. The caller repeats the request while moves remain.
 pub(super) async fn drain(Action(viewer, query): Action) -> Done<DrainProgress> {
     let node = find_broker(&viewer, &query)?;
-    let plan = viewer.broker.balancer.plan_drain(node).await;
+    let plan = viewer.admin.plan_drain(&viewer.context, node).await;
 
     let is_impossible = plan.moves.is_empty() && !plan.obstacles.is_empty();
     if !is_impossible {

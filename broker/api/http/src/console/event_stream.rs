@@ -39,7 +39,7 @@ pub(super) async fn respond(
                 () = send_updates(view, &viewer, query, first, &events) => {}
                 () = events.closed() => {}
                 // Otherwise the listener's shutdown would wait for this stream.
-                () = viewer.broker.health.stopping.cancelled() => {}
+                () = viewer.admin.health.stopping.cancelled() => {}
                 () = viewer.broker.stop.cancelled() => {}
             }
             drop(place);

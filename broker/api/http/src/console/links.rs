@@ -2,8 +2,8 @@
 
 use super::{ViewQuery, ViewResult, Viewer, list_view, listing, not_found, unavailable};
 use crate::json::HttpError;
+use raftline_admin::operations::links::{DescribeLink, ListLinks};
 use raftline_proto::link_api::{self as pb, PartitionState};
-use raftline_services::links::LinkError;
 use serde::Serialize;
 
 #[derive(Serialize)]
@@ -55,12 +55,7 @@ struct LinkProblem {
 }
 
 pub(super) async fn list(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
-    let listed = viewer
-        .broker
-        .links
-        .list(pb::ListLinksRequest {})
-        .await
-        .map_err(refusal)?;
+    let listed = viewer.call(ListLinks(pb::ListLinksRequest {})).await?;
     let (total, shown) = query.window(&listed.links);
 
     Ok(listing(shown.into_iter().map(overview), total))
@@ -73,12 +68,7 @@ pub(super) async fn describe(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
         topics: Vec::new(),
         all_partitions: true,
     };
-    let described = viewer
-        .broker
-        .links
-        .describe(request)
-        .await
-        .map_err(refusal)?;
+    let described = viewer.call(DescribeLink(request)).await?;
 
     let mut partitions: Vec<_> = described
         .topics
@@ -167,19 +157,6 @@ fn words(name: &str, prefix: &str) -> String {
     match name.trim_start_matches(prefix) {
         "UNSPECIFIED" => "unknown".to_owned(),
         value => value.to_ascii_lowercase().replace('_', " "),
-    }
-}
-
-fn refusal(error: LinkError) -> HttpError {
-    let message = error.to_string();
-
-    match error {
-        LinkError::NotFound(_) => not_found(message),
-        LinkError::Refused(refused) => refused.into(),
-        LinkError::Source(_) | LinkError::Unavailable(_) => unavailable(message),
-        LinkError::Exists(_) | LinkError::Invalid(_) | LinkError::Unsupported => {
-            HttpError::unprocessable(422, message)
-        }
     }
 }
 

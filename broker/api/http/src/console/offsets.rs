@@ -296,7 +296,7 @@ async fn ask_leaders(
 
         if let Ok((answers, _)) = viewer
             .broker
-            .inspection
+            .forwarder
             .inquire::<Vec<_>>(leader, inquiry)
             .await
         {

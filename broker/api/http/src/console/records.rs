@@ -10,11 +10,11 @@ use crate::limits::{
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use raftline_admin::inspection::excerpts::Excerpt;
 use raftline_proto::access::{Operation, QuotaKind};
 use raftline_proto::batch::{BatchError, BatchHeader, BatchView, Codec, Record};
 use raftline_proto::ids::NodeId;
 use raftline_services::inquiry::{BrowseFrom, Inquiry};
-use raftline_services::inspection::excerpts::Excerpt;
 use serde::Serialize;
 use serde_json::value::{RawValue, to_raw_value};
 use std::collections::{BTreeMap, VecDeque};
@@ -299,7 +299,7 @@ pub(super) async fn excerpts(
     )?;
     let (excerpts, batches): (Vec<Result<Excerpt, String>>, _) = viewer
         .broker
-        .inspection
+        .forwarder
         .inquire(leader, inquiry)
         .await
         .map_err(|error| super::writes::explain(&error, leader))?;

@@ -3,10 +3,10 @@
 use super::{Action, Body, Done, ViewQuery, ViewResult, Viewer, VisibleTotal, done, list_view};
 use crate::json::{HttpError, JsonBody};
 use crate::limits::USAGE_AGE_MAX;
+use raftline_admin::inspection::usage::TopicUsage;
 use raftline_proto::access::{Operation, Resource};
 use raftline_proto::time::Monotonic;
 use raftline_services::inquiry::{Inquiry, json_text};
-use raftline_services::inspection::usage::TopicUsage;
 use raftline_services::partitions::Writable;
 use raftline_shard::image::TopicImage;
 use raftline_shard::topic_configs::machines::machine_of;
@@ -255,7 +255,7 @@ async fn usage(
 
     let nodes: Vec<_> = broker.view.image().brokers.keys().copied().collect();
     let answers = broker
-        .inspection
+        .forwarder
         .inquire_all::<BTreeMap<String, TopicUsage>>(nodes, &Inquiry::Usage)
         .await;
 

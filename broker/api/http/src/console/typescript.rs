@@ -2,7 +2,7 @@
 
 // A dependency is compiled without `cfg(test)`, so the services' own copies of these types cannot be declared.
 #[allow(dead_code, reason = "only the types' shapes are used")]
-#[path = "../../../../services/src/inspection/documents.rs"]
+#[path = "../../../../services/src/inquiry/documents.rs"]
 mod inspection;
 
 use std::any::{TypeId, type_name};

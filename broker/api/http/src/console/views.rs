@@ -7,8 +7,8 @@ use raftline_config::security::AclMode;
 use raftline_proto::access::{Operation, Resource};
 use raftline_proto::ids::{NodeId, SchemaId};
 use raftline_services::admission::subjects::subject_resource;
+use raftline_services::inquiry::documents::ReplicaLogState;
 use raftline_services::inquiry::{Inquiry, json_text};
-use raftline_services::inspection::ReplicaLogState;
 use raftline_services::schemas::settings::compatibility;
 use raftline_services::schemas::{self, Deleted, WhichVersion};
 use raftline_shard::topic_configs::{CONFIG_KEYS, ValidValues, effective};
@@ -108,7 +108,7 @@ struct AclSummary {
 }
 
 pub(super) async fn overview(viewer: &Viewer, _: &ViewQuery) -> ViewResult {
-    Ok(viewer.broker.inspection.overview().await)
+    Ok(viewer.admin.inspection.overview().await)
 }
 
 /// Lists a topic's partitions. Users that may describe the cluster see the state that each replica reports. Other users
@@ -130,7 +130,7 @@ pub(super) async fn partitions(viewer: &Viewer, query: &ViewQuery) -> ViewResult
         .get(
             broker.clock.monotonic(),
             groups,
-            broker.inspection.inquire_all(nodes, &inquiry),
+            broker.forwarder.inquire_all(nodes, &inquiry),
         )
         .await;
 

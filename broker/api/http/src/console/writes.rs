@@ -9,6 +9,7 @@ use axum::Json;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use raftline_admin::inspection::writes::{WriteFailure, WriteOutcome};
 use raftline_proto::access::{Operation, QuotaKind};
 use raftline_proto::batch::{Builder, Codec, Header};
 use raftline_proto::ids::NodeId;
@@ -18,7 +19,6 @@ use raftline_services::audit::{self, Outcome, changes};
 use raftline_services::batches::scan::ScanBudget;
 use raftline_services::batches::{BatchRefusal, OVER_BUDGET, SCHEMAS_UNDECIDED};
 use raftline_services::inquiry::{Inquiry, InquiryError};
-use raftline_services::inspection::writes::{WriteFailure, WriteOutcome};
 use raftline_services::partitions::Writable;
 use raftline_shard::image::TopicImage;
 use serde::de::DeserializeOwned;
@@ -249,7 +249,7 @@ async fn forward<T: DeserializeOwned>(
     leader: NodeId,
     write: Inquiry,
 ) -> Result<T, WriteFailure> {
-    let answer = viewer.broker.inspection.inquire(leader, write).await;
+    let answer = viewer.broker.forwarder.inquire(leader, write).await;
     answer
         .map(|(outcome, _)| outcome)
         .map_err(|error| match error {

@@ -42,7 +42,7 @@ pub(super) async fn check(
     nodes.insert(broker.identity.node());
 
     let answers = broker
-        .inspection
+        .forwarder
         .inquire_all::<DiskReport>(nodes, &Inquiry::Broker)
         .await;
     let free: Vec<u64> = answers

@@ -190,7 +190,7 @@ async fn local_starts(
             };
             let asking = context
                 .broker
-                .inspection
+                .forwarder
                 .inquire::<Vec<Option<Range<u64>>>>(leader, inquiry);
             let Ok((logs, _)) = Box::pin(asking).await else {
                 break;

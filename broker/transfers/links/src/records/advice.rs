@@ -1,7 +1,7 @@
 //! Tells an operator why a partition does not advance, and what to do.
 
+use raftline_admin::links::status::Stop;
 use raftline_executor::link_copy::StopCause;
-use raftline_services::links::status::Stop;
 use raftline_shard::types::ProduceError;
 
 pub(super) fn stop(cause: &StopCause, link: &str, topic: &str) -> Stop {

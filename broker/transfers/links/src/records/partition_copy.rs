@@ -7,6 +7,7 @@ use super::limits::{
     ROUTES_AGE_MAX,
 };
 use super::reader::{Route, SourceReader};
+use raftline_admin::links::status::{CopyState, PartitionStatus};
 use raftline_executor::link_copy::{Copier, CopyAction, CopyPolicy, Steps, StopCause};
 use raftline_kafka_client::{
     ClientError, EpochQuery, ErrorCode, FetchPartition, OffsetKind, TopicPartition,
@@ -15,7 +16,6 @@ use raftline_proto::ids::{GroupId, Offset, Term, TopicId};
 use raftline_proto::links::{LinkRecord, TopicLink};
 use raftline_proto::time::{Monotonic, Timestamp};
 use raftline_services::broker::Broker;
-use raftline_services::links::status::{CopyState, PartitionStatus};
 use raftline_shard::types::{CopyPosition, CopyRequest, CopyStep, ProduceError};
 use std::ops::ControlFlow;
 use std::sync::Arc;

@@ -4,11 +4,11 @@
 use super::COPY_AGAIN;
 use crate::context::{LinkContext, concurrently};
 use crate::problems::{Problem, Problems, WAIT, error};
+use raftline_admin::inspection::excerpts::Excerpt;
 use raftline_proto::batch::BatchHeader;
 use raftline_proto::ids::GroupId;
 use raftline_proto::link_api::LinkedTopic;
 use raftline_services::inquiry::{BrowseFrom, Inquiry};
-use raftline_services::inspection::excerpts::Excerpt;
 use raftline_shard::image::TopicImage;
 use std::sync::Arc;
 
@@ -71,7 +71,7 @@ async fn check_last_batch(context: &LinkContext, suspect: Suspect) -> Result<(),
     };
     let asking = context
         .broker
-        .inspection
+        .forwarder
         .inquire::<Vec<Result<Excerpt, String>>>(leader, inquiry);
     let (excerpts, batches) = Box::pin(asking).await.map_err(|_| unanswered())?;
     if !excerpts.iter().any(Result::is_ok) {

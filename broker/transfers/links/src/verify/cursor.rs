@@ -2,7 +2,7 @@
 
 use super::limits::{CURSOR_BYTES_MAX, SUSPECTS_MAX};
 use super::page::{Side, digest};
-use raftline_services::links::LinkError;
+use raftline_admin::links::LinkError;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -4,6 +4,8 @@ use super::limits::{FETCH_BYTES, FETCH_WAIT, PAGE_RECORDS_MAX, READ_ATTEMPTS_MAX
 use super::page::{Fetched, Side};
 use crate::context::LinkContext;
 use crate::missing::log_starts::{CopyStart, missing_offsets};
+use raftline_admin::inspection::excerpts::Excerpt;
+use raftline_admin::links::LinkError;
 use raftline_kafka_client::{
     ClientError, Connection, ErrorCode, FetchPartition, FetchRequest, Isolation, OffsetKind,
     Source, TopicPartition,
@@ -13,8 +15,6 @@ use raftline_proto::links::LinkRecord;
 use raftline_proto::time::Timestamp;
 use raftline_services::broker::Broker;
 use raftline_services::inquiry::{BrowseFrom, Inquiry};
-use raftline_services::inspection::excerpts::Excerpt;
-use raftline_services::links::LinkError;
 use raftline_shard::image::TopicImage;
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -243,7 +243,7 @@ impl<'a> Logs<'a> {
         };
         let (mut excerpts, buffers): (Vec<Result<Excerpt, String>>, _) = self
             .broker
-            .inspection
+            .forwarder
             .inquire(leader, inquiry)
             .await
             .map_err(target_failure)?;

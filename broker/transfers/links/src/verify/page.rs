@@ -2,11 +2,11 @@
 
 use super::limits::{PAGE_BYTES, PAGE_RECORDS_MAX};
 use bytes::Bytes;
+use raftline_admin::links::LinkError;
 use raftline_kafka_client::AbortedTransaction;
 use raftline_proto::batch::{self, Record, foreign};
 use raftline_proto::limits::BATCH_DECOMPRESSED_BYTES_MAX;
 use raftline_proto::transactions::{BatchRole, Outcome};
-use raftline_services::links::LinkError;
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, VecDeque};

@@ -4,11 +4,11 @@ use super::json_response::{JSON, complete, metered};
 use crate::etcd::authorization;
 use crate::etcd::maintenance::API_VERSION;
 use crate::middleware::admit;
+use raftline_admin::Admin;
+use raftline_admin::metrics::exposition::ExpositionFormat;
 use raftline_listener::client_identity::ClientIdentity;
 use raftline_proto::access::Operation;
 use raftline_services::admission::permissions::RequiredPermission::{OnCluster, Public};
-use raftline_services::broker::Broker;
-use raftline_services::metrics::exposition::ExpositionFormat;
 use raftline_services::request::{ANONYMOUS, RequestContext, Work};
 use serde_json::json;
 use tonic::Status;
@@ -40,7 +40,7 @@ impl Probe {
 
     pub async fn serve(
         self,
-        broker: &Broker,
+        admin: &Admin,
         identity: &ClientIdentity,
         mut headers: HeaderMap,
     ) -> Result<Response<Body>, Status> {
@@ -59,16 +59,20 @@ impl Probe {
 
         let credentials = authorization(&mut headers, permission);
         let (context, _, _admitted) =
-            admit(broker, identity, (context, permission), credentials).await?;
+            admit(&admin.broker, identity, (context, permission), credentials).await?;
 
         match self {
             Self::Version => Ok(version()),
-            Self::Health => Ok(health(&broker.health.not_ready())),
-            Self::Liveness => Ok(verdict(&broker.health.not_live())),
-            Self::Readiness => Ok(verdict(&broker.health.not_ready())),
+            Self::Health => Ok(health(&admin.health.not_ready())),
+            Self::Liveness => Ok(verdict(&admin.health.not_live())),
+            Self::Readiness => Ok(verdict(&admin.health.not_ready())),
             Self::Metrics => {
-                let mut collecting = Box::pin(metrics(broker, identity, &context));
-                broker.admission.serve(&context, collecting.as_mut()).await
+                let mut collecting = Box::pin(metrics(admin, identity, &context));
+                admin
+                    .broker
+                    .admission
+                    .serve(&context, collecting.as_mut())
+                    .await
             }
         }
     }
@@ -97,12 +101,12 @@ fn verdict(problems: &[String]) -> Response<Body> {
 }
 
 async fn metrics(
-    broker: &Broker,
+    admin: &Admin,
     identity: &ClientIdentity,
     context: &RequestContext,
 ) -> Result<Response<Body>, Status> {
     // An open etcd listener must not reveal the metrics that the HTTP listener protects.
-    let http = broker.security.config.http;
+    let http = admin.broker.security.config.http;
     let lacks_login = http.authenticates() && &*context.principal == ANONYMOUS;
     if lacks_login || (http.needs_tls() && !identity.has_tls) {
         return Err(Status::permission_denied(
@@ -110,7 +114,7 @@ async fn metrics(
         ));
     }
 
-    let text = broker.metrics.text(ExpositionFormat::Prometheus).await;
+    let text = admin.metrics.text(ExpositionFormat::Prometheus).await;
     let body = metered(&identity.responses, text)?;
     Ok(complete(StatusCode::OK, PROMETHEUS_TEXT, body))
 }

@@ -9,6 +9,7 @@ use crate::limits::{
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use raftline_admin::inspection::writes::{WriteFailure, WriteOutcome};
 use raftline_config::security::AclMode;
 use raftline_coordinators::transactions::types::{Operation as TransactionStep, TransactionError};
 use raftline_proto::access::{Operation, QuotaKind, Resource};
@@ -21,7 +22,6 @@ use raftline_redrive::{AclListing, Cluster, ConsumedRecord, Obstacle, Record, To
 use raftline_services::batches::scan::ScanBudget;
 use raftline_services::batches::{BatchRefusal, OVER_BUDGET, SCHEMAS_UNDECIDED};
 use raftline_services::inquiry::Inquiry;
-use raftline_services::inspection::writes::{WriteFailure, WriteOutcome};
 use raftline_services::partitions::Writable;
 use raftline_services::transactions::{NoCoordinator, Reach};
 use std::collections::BTreeMap;
@@ -133,8 +133,8 @@ impl ViewerCluster {
             transactional_id: self.transactional_id.clone(),
         };
 
-        let inspection = &self.logs.viewer.broker.inspection;
-        match inspection.inquire::<WriteOutcome>(leader, inquiry).await {
+        let forwarder = &self.logs.viewer.broker.forwarder;
+        match forwarder.inquire::<WriteOutcome>(leader, inquiry).await {
             Ok((Ok(_), _)) => Ok(()),
             Ok((Err(WriteFailure::Rejected(why)), _)) => Err(rejected(why)),
             Ok((Err(WriteFailure::Unknown), _)) | Err(_) => Err(unavailable(format!(

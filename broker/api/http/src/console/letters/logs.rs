@@ -4,6 +4,7 @@ use crate::console::{Viewer, not_found, offsets, unavailable};
 use crate::json::HttpError;
 use crate::limits::{REDRIVE_READ_BYTES_MAX, REDRIVE_RETRIES_MAX, REDRIVE_RETRY_PAUSE};
 use bytes::Bytes;
+use raftline_admin::inspection::excerpts::Excerpt;
 use raftline_proto::access::{Operation, QuotaKind, Resource};
 use raftline_proto::batch::{BatchError, BatchView};
 use raftline_proto::ids::{NodeId, Offset, PartitionIndex};
@@ -12,7 +13,6 @@ use raftline_proto::transactions::Isolation;
 use raftline_redrive::progress::{self, ForeignRecord, LetterPartition, RedriveProgress};
 use raftline_redrive::{ConsumedRecord, Header, TopicPartition};
 use raftline_services::inquiry::{BrowseFrom, Inquiry};
-use raftline_services::inspection::excerpts::Excerpt;
 use raftline_shard::image::{MetadataImage, TopicImage};
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -178,7 +178,7 @@ impl Logs {
 
         let leader = self.leader(record)?;
         let answer = broker
-            .inspection
+            .forwarder
             .inquire::<Vec<Result<Excerpt, String>>>(leader, inquiry)
             .await;
         let (mut excerpts, batches) = answer.map_err(|_| no_leader())?;

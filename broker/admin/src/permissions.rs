@@ -1,10 +1,9 @@
 //! The permissions that each gRPC request needs on the resources that it names. They match those of the equivalent
-//! Kafka request. Permissions on the cluster are in the method table in `middleware`.
+//! Kafka request. Permissions on the cluster are in the tables of operations.
 //!
 //! If one permission is missing, the whole request is denied. There are three exceptions: Metadata checks each topic
 //! separately, Produce and ConsumeQueue each request of their streams, and Subscribe each reply.
 
-use super::Broker;
 use raftline_proto::access::Operation::{
     Alter, AlterConfigs, Delete, Describe, DescribeConfigs, Read, Write,
 };
@@ -12,10 +11,12 @@ use raftline_proto::access::Resource;
 use raftline_proto::{api as pb, queues};
 use raftline_services::admission::permissions::Denial;
 use raftline_services::admission::subjects::subject_resource;
+use raftline_services::broker::Broker;
 use raftline_services::request::RequestContext;
 use raftline_shard::controller::group_configs::DEAD_LETTER_TOPIC;
 
-pub(crate) trait RequiresPermissions {
+/// A request that names the resources on which it needs permissions.
+pub trait RequiresPermissions {
     fn check_permissions(&self, broker: &Broker, context: &RequestContext) -> Result<(), Denial>;
 }
 
