@@ -14,7 +14,7 @@ use raftline_admin::inspection::excerpts::Excerpt;
 use raftline_proto::access::{Operation, QuotaKind};
 use raftline_proto::batch::{BatchError, BatchHeader, BatchView, Codec, Record};
 use raftline_proto::ids::NodeId;
-use raftline_services::inquiry::{BrowseFrom, Inquiry};
+use raftline_services::inquiry::{BrowseFrom, Inquiry, InquiryError};
 use serde::Serialize;
 use serde_json::value::{RawValue, to_raw_value};
 use std::collections::{BTreeMap, VecDeque};
@@ -302,7 +302,7 @@ pub(super) async fn excerpts(
         .forwarder
         .inquire(leader, inquiry)
         .await
-        .map_err(|error| super::writes::explain(&error, leader))?;
+        .map_err(|error| explain(&error, leader))?;
 
     if excerpts.is_empty() {
         return Err(
@@ -313,6 +313,21 @@ pub(super) async fn excerpts(
     }
 
     Ok((excerpts, batches))
+}
+
+/// Explains why a partition's leader did not answer, and what the user can do.
+pub(super) fn explain(error: &InquiryError, leader: NodeId) -> String {
+    match error {
+        InquiryError::Unsupported => format!(
+            "the partition's leader, broker {leader}, runs another version of Raftline, which is \
+             incompatible with this request. Try again when all brokers run the same version"
+        ),
+        InquiryError::Down(_) => {
+            format!("{error}. Try again when it is back or another broker has taken over")
+        }
+        InquiryError::Unreachable(_) => format!("{error}. Check the network between the brokers"),
+        InquiryError::TimedOut | InquiryError::Failed { .. } => error.to_string(),
+    }
 }
 
 /// Pauses after a read, and charges it to the viewer's fetch quota.

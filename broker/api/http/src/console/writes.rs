@@ -2,6 +2,7 @@
 
 use super::codecs::in_turn;
 use super::offsets::by_leader;
+use super::records::explain;
 use super::{Action, Body, Done, Viewer, done, not_found, unavailable};
 use crate::json::{HttpError, JsonBody};
 use crate::limits::{IMPORTED_RECORDS_MAX, ROWS_MAX};
@@ -259,21 +260,6 @@ async fn forward<T: DeserializeOwned>(
             | InquiryError::TimedOut
             | InquiryError::Failed { .. } => WriteFailure::Unknown,
         })
-}
-
-/// Explains why a partition's leader did not answer, and what the user can do.
-pub(super) fn explain(error: &InquiryError, leader: NodeId) -> String {
-    match error {
-        InquiryError::Unsupported => format!(
-            "the partition's leader, broker {leader}, runs another version of Raftline, which is \
-             incompatible with this request. Try again when all brokers run the same version"
-        ),
-        InquiryError::Down(_) => {
-            format!("{error}. Try again when it is back or another broker has taken over")
-        }
-        InquiryError::Unreachable(_) => format!("{error}. Check the network between the brokers"),
-        InquiryError::TimedOut | InquiryError::Failed { .. } => error.to_string(),
-    }
 }
 
 fn find_partition(topic: &TopicImage, index: usize) -> Result<&PartitionRecord, HttpError> {
