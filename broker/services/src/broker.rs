@@ -23,6 +23,7 @@ use super::partitions::Partitions;
 use super::replicas::ReplicaQueries;
 use super::schemas::SchemaRegistry;
 use super::shares::ShareGroups;
+use super::tables::users::UserShares;
 use super::tables::{TableOptions, Tables};
 use super::tiering::Tiering;
 use super::transactions::TransactionCoordinators;
@@ -30,7 +31,7 @@ use super::{partition_reports, remote_metadata};
 use crate::limits;
 use futures_util::FutureExt as _;
 use raftline_common::clock::Clock;
-use raftline_config::security::Security;
+use raftline_config::security::{AclMode, Security};
 use raftline_config::{BucketOptions, Values};
 use raftline_coordinators::consumer_groups::limits::GroupsConfig;
 use raftline_coordinators::transactions::limits::TransactionsConfig;
@@ -204,6 +205,16 @@ impl Broker {
             reserve_bytes: node.reserve_bytes,
             stop: node.stop.clone(),
         }
+    }
+
+    /// Returns a principal's shares, or `None` if ACLs are not enforced. Clients are then trusted, and usually all have
+    /// the same principal.
+    pub fn redis_shares(&self, principal: &Arc<str>) -> Option<Arc<UserShares>> {
+        if self.security.config.acls != AclMode::Enforce {
+            return None;
+        }
+
+        Some(self.tables.users.shares(principal))
     }
 
     /// Starts the background tasks of the services.

@@ -83,7 +83,7 @@ pub struct Tables {
     etcd: Arc<TableReplicas<Table>>,
     regions: Arc<TableReplicas<Region>>,
     feeds: Arc<feeds::FeedSet>,
-    users: users::Users,
+    pub(crate) users: users::Users,
     /// Each poll of a watch holds a clone, which counts the polls.
     polls: Arc<()>,
     cluster: Arc<Cluster>,

@@ -1,9 +1,7 @@
 //! Each user's shares of what the Redis clients of a broker have in common.
 
 use super::limits::{USER_PATTERNS_BYTES, USER_REPLIES_KIBIBYTES, USER_SUBSCRIPTIONS_BYTES};
-use crate::broker::Broker;
 use parking_lot::Mutex;
-use raftline_config::security::AclMode;
 use raftline_tables::redis::user_id;
 use std::collections::HashMap;
 use std::sync::atomic::AtomicUsize;
@@ -26,25 +24,20 @@ pub struct UserShares {
 
 /// The shares of the users who have a connection, by principal.
 #[derive(Default)]
-pub(super) struct Users(Mutex<HashMap<Arc<str>, Weak<UserShares>>>);
+pub(crate) struct Users(Mutex<HashMap<Arc<str>, Weak<UserShares>>>);
 
-impl Broker {
-    /// Returns a principal's shares, or `None` if ACLs are not enforced. Clients are then trusted, and usually all have
-    /// the same principal.
-    pub fn redis_shares(&self, principal: &Arc<str>) -> Option<Arc<UserShares>> {
-        if self.security.config.acls != AclMode::Enforce {
-            return None;
-        }
-
-        let mut users = self.tables.users.0.lock();
+impl Users {
+    /// Returns a principal's shares, which last as long as one of its connections holds them.
+    pub(crate) fn shares(&self, principal: &Arc<str>) -> Arc<UserShares> {
+        let mut users = self.0.lock();
         if let Some(shares) = users.get(principal).and_then(Weak::upgrade) {
-            return Some(shares);
+            return shares;
         }
 
         let shares = Arc::new(UserShares::new(principal));
         users.retain(|_, other| other.strong_count() > 0);
         users.insert(Arc::clone(principal), Arc::downgrade(&shares));
-        Some(shares)
+        shares
     }
 }
 
