@@ -2,6 +2,7 @@
 //! feature level is then raised, after which an older version that does not support that level must refuse to start. No
 //! acknowledged record may be lost, duplicated or reordered.
 
+mod admin_calls;
 mod mixed_cluster;
 
 use std::collections::BTreeMap;

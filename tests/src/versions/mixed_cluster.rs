@@ -1,8 +1,9 @@
-//! Operations that query other brokers' replicas, in a cluster of two versions.
+//! Management calls, and operations that query other brokers' replicas, in a cluster of two versions.
 //!
 //! An older broker may not know such a query. The operation must then continue without its answer.
 
 use std::path::Path;
+use std::process::Command;
 
 use anyhow::{Context, ensure};
 use raftline_client::descriptions::PartitionInfo;
@@ -11,7 +12,10 @@ use raftline_proto::api::RecoverPartitionRequest;
 use raftline_proto::api::broker_client::BrokerClient;
 use raftline_proto::ids::{NodeId, PartitionIndex};
 use raftline_wait::eventually_async;
+use tempfile::TempDir;
+use tonic::transport::{Channel, Endpoint};
 
+use super::admin_calls;
 use crate::cluster::Cluster;
 
 /// The only broker that runs this version.
@@ -23,7 +27,7 @@ const LOST: NodeId = NodeId(3);
 
 const PARTITION: PartitionIndex = PartitionIndex(0);
 
-/// Lowers a replication factor, and recovers partitions, with a controller of each version.
+/// Lowers a replication factor, recovers partitions and forwards management calls, with a controller of each version.
 pub(super) async fn run(after: &Path, before: &Path) -> anyhow::Result<()> {
     for (controller, follower) in [(NEW, OLD), (OLD, NEW)] {
         let mut mixed = MixedCluster::start(after, before).await?;
@@ -62,6 +66,14 @@ pub(super) async fn run(after: &Path, before: &Path) -> anyhow::Result<()> {
             println!("controller {controller} recovered two partitions from broker {survivor}");
         }
 
+        let channel = mixed.connect(follower).await?;
+        if mixed.has_bucket {
+            admin_calls::check_forwarding(channel, controller).await?;
+        } else {
+            admin_calls::check_refusal(channel).await?;
+        }
+        println!("broker {follower} answered management calls for controller {controller}");
+
         ensure!(
             mixed.controller().await == Some(controller),
             "the controller changed during the check"
@@ -76,13 +88,26 @@ struct MixedCluster<'a> {
     client: Client,
     after: &'a Path,
     before: &'a Path,
+    /// Whether the older version has backups, and so the balancer too.
+    has_bucket: bool,
+    _directory: TempDir,
 }
 
 impl<'a> MixedCluster<'a> {
     /// Starts a cluster of the older version, and upgrades one broker.
     async fn start(after: &'a Path, before: &'a Path) -> anyhow::Result<Self> {
         let program = before.to_str().context("the path is not UTF-8")?;
-        let mut cluster = Cluster::start(program, "mixed", 3);
+        let help = Command::new(before).args(["broker", "--help"]).output()?;
+        let has_bucket = String::from_utf8_lossy(&help.stdout).contains("--bucket");
+
+        let directory = TempDir::with_prefix("raftline-mixed-")?;
+        let bucket = directory.path().join("bucket");
+        std::fs::create_dir(&bucket)?;
+        let option = format!("--bucket={}", bucket.display());
+        let options: &[&str] = if has_bucket { &[&option] } else { &[] };
+
+        let mut cluster = Cluster::prepare(program, "mixed", 3, directory.path(), options);
+        cluster.start_all();
         let client = cluster.client().await;
         cluster.wait_until_ready(&client, &[]).await;
 
@@ -95,6 +120,8 @@ impl<'a> MixedCluster<'a> {
             client,
             after,
             before,
+            has_bucket,
+            _directory: directory,
         };
         mixed.run_cli(&["cluster", "health", "--wait"], "")?;
         Ok(mixed)
@@ -206,15 +233,16 @@ impl<'a> MixedCluster<'a> {
             change: partition.change,
         };
 
-        let url = format!("http://{}", self.cluster.address(broker));
-        let channel = tonic::transport::Endpoint::from_shared(url)?
-            .connect()
-            .await?;
-        BrokerClient::new(channel)
+        BrokerClient::new(self.connect(broker).await?)
             .recover_partition(request)
             .await?;
 
         Ok(())
+    }
+
+    async fn connect(&self, broker: NodeId) -> anyhow::Result<Channel> {
+        let url = format!("http://{}", self.cluster.address(broker));
+        Ok(Endpoint::from_shared(url)?.connect().await?)
     }
 
     /// Checks that a topic has kept its records, and accepts another.
