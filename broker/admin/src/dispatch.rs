@@ -88,7 +88,7 @@ impl Admin {
             let forwarder = &self.broker.forwarder;
             let attempt = || async {
                 let node = forwarder.live_leader(GroupId::COORDINATOR);
-                let node = node.ok_or_else(no_controller)?;
+                let node = node.ok_or_else(OperationError::no_controller)?;
                 self.run_on(node, client, row, request.clone()).await
             };
 
@@ -168,13 +168,6 @@ fn outcome(result: &Result<Reply, OperationError>) -> Outcome {
         Err(error) if error.is_temporary() => Outcome::Unknown,
         Ok(_) | Err(_) => Outcome::Failed,
     }
-}
-
-pub(crate) fn no_controller() -> OperationError {
-    OperationError::Unavailable(
-        "the cluster has no controller. Try again, and run `raftline cluster health` if this persists"
-            .to_owned(),
-    )
 }
 
 fn no_answer(node: NodeId, error: &InquiryError) -> OperationError {

@@ -222,18 +222,6 @@ impl TopicRestores {
     }
 }
 
-/// Returns this cluster's backups that running restores read. The clean-up keeps them.
-pub(crate) fn needed_backups(image: &MetadataImage) -> BTreeSet<BackupId> {
-    let cluster = image.cluster.as_ref().map(|(id, _)| *id);
-    image
-        .topics
-        .iter()
-        .filter_map(|topic| topic.running_restore())
-        .filter(|restore| Some(restore.cluster) == cluster)
-        .filter_map(|restore| BackupId::parse(&restore.backup))
-        .collect()
-}
-
 fn unavailable(cause: &str) -> OperationError {
     OperationError::Unavailable(cause.to_owned())
 }

@@ -130,6 +130,18 @@ impl CleanupHost for Host<'_> {
     }
 
     fn needed_backups(&self, image: &MetadataImage) -> BTreeSet<BackupId> {
-        crate::topic_restores::needed_backups(image)
+        needed_backups(image)
     }
+}
+
+/// Returns this cluster's backups that running restores read. The clean-up keeps them.
+fn needed_backups(image: &MetadataImage) -> BTreeSet<BackupId> {
+    let cluster = image.cluster.as_ref().map(|(id, _)| *id);
+    image
+        .topics
+        .iter()
+        .filter_map(|topic| topic.running_restore())
+        .filter(|restore| Some(restore.cluster) == cluster)
+        .filter_map(|restore| BackupId::parse(&restore.backup))
+        .collect()
 }

@@ -43,7 +43,7 @@ impl BalancerService {
         self.driver
             .lock()
             .clone()
-            .ok_or_else(crate::dispatch::no_controller)
+            .ok_or_else(OperationError::no_controller)
     }
 
     pub(super) async fn follow_terms(self: &Arc<Self>) {
