@@ -12,6 +12,7 @@ pub use crate::wire::ErrorCode;
 
 /// An error returned by a broker.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[error("{message}")]
 #[non_exhaustive]
 pub struct Refusal {
@@ -19,6 +20,13 @@ pub struct Refusal {
     pub code: ErrorCode,
     /// The human-readable explanation.
     pub message: String,
+}
+
+#[cfg(feature = "serde")]
+impl serde::Serialize for ErrorCode {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(self.name())
+    }
 }
 
 /// A failed attempt to reach one broker.

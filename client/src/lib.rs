@@ -29,8 +29,9 @@
 //! # }
 //! ```
 //!
-//! Cargo features, all enabled by default: `security` (TLS, SASL, client certificates), `metrics` (reports to the `metrics`
-//! crate) and `blocking` (a synchronous API). See docs/client.md for a guide with examples.
+//! Cargo features that are enabled by default: `security` (TLS, SASL, client certificates), `metrics` (reports to the
+//! `metrics` crate) and `blocking` (a synchronous API). The optional feature `serde` implements `Serialize` for most
+//! [`descriptions`]. See docs/client.md for a guide with examples.
 //!
 //! To read the source, start with `client`, `config`, `error` and `record`. Continue with `cluster` (the metadata cache),
 //! `discovery` and `connection`, and then `producer`, `partitioner`, `consumer`, `group_consumer`, `queue_consumer`,

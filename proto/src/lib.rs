@@ -1,8 +1,8 @@
 //! Raftline's shared data types: ids, units and all byte layouts, without any behaviour.
 //!
 //! Without features, this crate is `no_std`, reads no clock and does no I/O. The pure crates (`raft`, `broker/core/shard`)
-//! use it that way. The feature `std` adds compression, `tables` adds the messages of state machines, and `grpc` adds the
-//! generated services.
+//! use it that way. The feature `std` adds compression, `tables` adds the messages of state machines, `grpc` adds the
+//! generated services, and `json` adds the JSON form of some management messages.
 //!
 //! In reading order: [`ids`], [`time`], [`limits`], [`cursor`], [`entry`], [`metadata`], [`access`], [`payload`],
 //! [`command`], [`producers`], [`transactions`], [`batch`], [`resp`], `api`, `peer`.
@@ -20,6 +20,8 @@ pub mod command;
 pub mod cursor;
 pub mod entry;
 pub mod group_map;
+#[cfg(feature = "json")]
+mod json;
 pub mod limits;
 pub mod link_state;
 pub mod links;

@@ -12,7 +12,7 @@ use raftline_client::descriptions::UserInfo;
 use raftline_client::{Admin, Secret};
 use raftline_security::files::read_secret;
 use raftline_security::random_bytes;
-use serde_json::{Value, json};
+use serde_json::json;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use tokio::time::Instant;
@@ -144,10 +144,10 @@ async fn execute(
     let (args, done) = match command {
         UserCommand::Import { directory } => return import(common, &admin, &directory).await,
         UserCommand::List => {
-            return common.print(&rows(&users), &users.iter().map(document).collect());
+            return common.print(&rows(&users), &json!(users));
         }
         UserCommand::Describe { name } => {
-            return common.print(&rows([find(&name)?]), &document(find(&name)?));
+            return common.print(&rows([find(&name)?]), &json!(find(&name)?));
         }
         UserCommand::Delete { name } => {
             admin.delete_user(&find(&name)?.name).await?;
@@ -237,10 +237,6 @@ fn rows<'a>(users: impl IntoIterator<Item = &'a UserInfo>) -> String {
         &["USER", "MECHANISM", "ITERATIONS"],
         &rows.collect::<Vec<_>>(),
     )
-}
-
-fn document(user: &UserInfo) -> Value {
-    json!({ "name": user.name, "iterations": user.iterations })
 }
 
 /// The default number of PBKDF2 iterations, as in Kafka.

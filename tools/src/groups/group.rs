@@ -10,7 +10,7 @@ use crate::support::global_options::GlobalOptions;
 use crate::operations::cluster::ensure_formed;
 use crate::support::output::{self, OutputFormat, print, print_json, table};
 use clap::{Args, Subcommand};
-use raftline_client::descriptions::{ConsumerGroupInfo, ConsumerGroupMember, TopicPartitions};
+use raftline_client::descriptions::{ConsumerGroupInfo, ConsumerGroupMember};
 use raftline_proto::ids::{Offset, PartitionIndex};
 use tokio::task::JoinSet;
 use tokio::time::timeout_at;
@@ -355,13 +355,6 @@ fn describe_json(described: &GroupDescription) -> Value {
 }
 
 fn member_json(member: &ConsumerGroupMember) -> Value {
-    let topics = |topics: &[TopicPartitions]| -> Value {
-        let topics = topics
-            .iter()
-            .map(|of| json!({ "topic": of.topic, "partitions": of.partitions }));
-        topics.collect()
-    };
-
     json!({
         "member_id": member.member_id,
         "instance_id": member.instance_id,
@@ -370,7 +363,7 @@ fn member_json(member: &ConsumerGroupMember) -> Value {
         "member_epoch": member.member_epoch,
         "subscribed_topics": member.subscribed_topics,
         "subscribed_regex": member.subscribed_regex,
-        "assignment": topics(&member.assignment),
-        "target": topics(&member.target),
+        "assignment": member.assignment,
+        "target": member.target,
     })
 }

@@ -9,7 +9,7 @@ use crate::support::time::format_time;
 use clap::{Args, Subcommand};
 use raftline_client::descriptions::TransactionInfo;
 use raftline_client::{Admin, PartitionIndex};
-use serde_json::{Value, json};
+use serde_json::json;
 
 /// The subcommands of `raftline transaction`.
 #[derive(Debug, Subcommand)]
@@ -125,7 +125,7 @@ async fn list(
             ],
             &rows,
         ),
-        &listed.transactions.iter().map(document).collect(),
+        &json!(listed.transactions),
     )
 }
 
@@ -166,7 +166,7 @@ async fn describe(common: &GlobalOptions, admin: &Admin, id: &str) -> anyhow::Re
         ),
     ];
 
-    let mut document = document(&info);
+    let mut document = json!(info);
     document["timeout_ms"] = described.timeout_ms.into();
     document["coordinator"] = described.coordinator_node.into();
     document["partitions"] = partitions
@@ -225,14 +225,4 @@ async fn abort(common: &GlobalOptions, admin: &Admin, args: AbortArgs) -> anyhow
 
 fn started(info: &TransactionInfo) -> String {
     info.started_ms.map_or_else(|| "-".to_owned(), format_time)
-}
-
-fn document(info: &TransactionInfo) -> Value {
-    json!({
-        "transactional_id": info.transactional_id,
-        "state": info.state,
-        "producer_id": info.producer_id,
-        "producer_epoch": info.producer_epoch,
-        "started_ms": info.started_ms,
-    })
 }

@@ -3,7 +3,6 @@
 
 mod json;
 
-use self::json::ToJson;
 use crate::operations::cluster::health::Health;
 use crate::operations::cluster::take_snapshot;
 use crate::support::global_options::GlobalOptions;
@@ -11,6 +10,7 @@ use anyhow::Context as _;
 use clap::Subcommand;
 use flate2::write::GzEncoder;
 use raftline_client::{Admin, NodeId};
+use serde::Serialize;
 use serde_json::json;
 use std::fmt::Display;
 use std::io::{self, Write};
@@ -140,17 +140,19 @@ impl Bundle {
     }
 
     async fn add_clients(&mut self, admin: &Admin) {
-        self.add("acls.txt", admin.acls().await.map(described));
-        self.add("quotas.txt", admin.quotas().await.map(described));
+        self.add(
+            "acls.txt",
+            admin.acls().await.map(json::acls).map(described),
+        );
+        let quotas = admin.quotas().await.map(json::quotas);
+        self.add("quotas.txt", quotas.map(described));
         let groups = admin.groups(Vec::new(), Vec::new()).await;
         self.add("groups.txt", groups.as_ref().map(described));
 
         // Number the files, because a group's name could be an arbitrary path.
         for (nth, listed) in groups.unwrap_or_default().iter().enumerate() {
-            self.add(
-                &format!("groups/{nth}.txt"),
-                admin.describe_group(&listed.group).await.map(described),
-            );
+            let group = admin.describe_group(&listed.group).await.map(json::group);
+            self.add(&format!("groups/{nth}.txt"), group.map(described));
         }
     }
 
@@ -175,6 +177,6 @@ impl Bundle {
 }
 
 /// Formats a value as indented JSON, including the fields that no other command prints.
-fn described(value: impl ToJson) -> String {
-    format!("{:#}\n", value.to_json())
+fn described(value: impl Serialize) -> String {
+    format!("{:#}\n", json!(value))
 }

@@ -8,7 +8,7 @@ use crate::support::{input, timeouts};
 use clap::Subcommand;
 use raftline_client::descriptions::TraceStage;
 use raftline_client::{PartitionIndex, Record};
-use serde_json::{Value, json};
+use serde_json::json;
 use std::io::{self, IsTerminal as _};
 use tokio::time::Instant;
 
@@ -101,13 +101,11 @@ pub async fn run(
         table(&["STAGE", ">START ms", ">TOOK ms", ""], &rows),
     );
 
-    let stages = trace.stages.iter().map(
-        |it| json!({ "name": it.name, "node": it.node, "from_us": it.from_us, "up_to_us": it.up_to_us }),
-    );
-    common.print(&text, &json!({
+    let document = json!({
         "topic": topic, "partition": partition.0, "offset": trace.base_offset, "leader": trace.leader_node,
-        "trace_id": trace.trace_id, "answered_us": answered, "stages": stages.collect::<Value>(),
-    }))
+        "trace_id": trace.trace_id, "answered_us": answered, "stages": trace.stages,
+    });
+    common.print(&text, &document)
 }
 
 /// Warns that tracing writes a real record to the topic. Asks for confirmation only if both the input and the output

@@ -496,12 +496,8 @@ async fn describe(admin: &Admin, subject: &str) -> anyhow::Result<(Value, String
 
 fn schema_json(found: &RegisteredSchema) -> Value {
     let schema = found.schema.clone().unwrap_or_default();
-    let references = schema.references.iter().map(|reference| {
-        json!({ "name": reference.name, "subject": reference.subject, "version": reference.version })
-    });
-    let references: Value = references.collect();
 
-    let mut document = json!({ "id": found.id, "type": schema.language, "schema": schema.text, "references": references });
+    let mut document = json!({ "id": found.id, "type": schema.language, "schema": schema.text, "references": schema.references });
     // A lookup by id has no subject, since several subjects can share a schema.
     if !found.subject.is_empty() {
         document["subject"] = found.subject.as_str().into();

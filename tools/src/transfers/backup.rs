@@ -13,7 +13,7 @@ use anyhow::Context as _;
 use clap::Subcommand;
 use raftline_client::BackupCalls;
 use raftline_proto::backup_api as pb;
-use serde_json::{Value, json};
+use serde_json::json;
 use std::process::ExitCode;
 
 /// The subcommands of `raftline backup`.
@@ -105,7 +105,6 @@ async fn list(common: &GlobalOptions, calls: &BackupCalls) -> anyhow::Result<Exi
         .backups;
 
     let mut rows = Vec::new();
-    let mut documents = Vec::new();
     for backup in &backups {
         let time = format_time(backup.time_ms);
         let consistent = match (backup.consistent, backup.damaged) {
@@ -114,9 +113,6 @@ async fn list(common: &GlobalOptions, calls: &BackupCalls) -> anyhow::Result<Exi
             (false, false) => "no",
         };
 
-        documents.push(
-            json!({ "id": backup.id, "time_ms": backup.time_ms, "consistent": backup.consistent, "damaged": backup.damaged }),
-        );
         rows.push(vec![backup.id.clone(), time, consistent.to_owned()]);
     }
 
@@ -126,7 +122,7 @@ async fn list(common: &GlobalOptions, calls: &BackupCalls) -> anyhow::Result<Exi
             table(&["ID", "TIME", "CONSISTENT"], &rows) + &caveats_of(calls, &last.id).await
         }
     };
-    common.print(&text, &Value::Array(documents))?;
+    common.print(&text, &json!(backups))?;
 
     Ok(ExitCode::SUCCESS)
 }

@@ -113,16 +113,7 @@ async fn clean(common: &GlobalOptions, calls: &BackupCalls) -> anyhow::Result<Ex
     }
     text += &losses_text(&report.losses);
 
-    let document = json!({
-        "expired_backups": report.expired_backups,
-        "deleted_objects": report.deleted_objects,
-        "deleted_bytes": report.deleted_bytes,
-        "skipped_partitions": report.skipped_partitions,
-        "reasons": report.doubts,
-        "replaced_objects": report.replaced_objects,
-        "losses": report.losses,
-    });
-    common.print(&text, &document)?;
+    common.print(&text, &json!(report))?;
 
     Ok(verdict(
         report.doubts.is_empty() && report.losses.is_empty(),

@@ -2,6 +2,7 @@
 
 use std::error::Error;
 use std::path::{Path, PathBuf};
+use tonic_prost_build::Builder;
 
 /// Returns the folder of the checked-in generated code.
 pub fn folder() -> PathBuf {
@@ -60,7 +61,7 @@ pub fn generate(into: &Path) -> Result<(), Box<dyn Error>> {
         ],
         [&sources],
     )?;
-    tonic_prost_build::configure()
+    with_json(tonic_prost_build::configure())
         .bytes(".")
         .btree_map(".")
         .out_dir(into)
@@ -93,6 +94,31 @@ pub fn generate(into: &Path) -> Result<(), Box<dyn Error>> {
     }
 
     Ok(())
+}
+
+/// Derives `Serialize` for the messages that are shown as JSON, behind the feature `json`.
+fn with_json(mut builder: Builder) -> Builder {
+    for message in JSON_MESSAGES {
+        builder = builder.message_attribute(
+            format!(".raftline.{message}"),
+            r#"#[cfg_attr(feature = "json", derive(serde::Serialize))]"#,
+        );
+    }
+
+    for (field, form) in JSON_FIELDS {
+        let option = match form {
+            Form::Skipped => "skip".to_owned(),
+            Form::Renamed(name) => format!(r#"rename = "{name}""#),
+            Form::NullIfEmpty => r#"serialize_with = "crate::json::null_if_empty""#.to_owned(),
+            Form::NameOf(of) => format!(r#"serialize_with = "crate::json::name::<{of}, _>""#),
+        };
+        builder = builder.field_attribute(
+            format!(".raftline.{field}"),
+            format!(r#"#[cfg_attr(feature = "json", serde({option}))]"#),
+        );
+    }
+
+    builder
 }
 
 /// Rewrites the server traits so that their methods return `impl Future`, and can be implemented by a plain `async fn`.
@@ -153,3 +179,69 @@ fn with_boxed_unary_calls(code: &str) -> String {
 
     output
 }
+
+/// The way in which a field's JSON differs from the message.
+enum Form {
+    Skipped,
+    Renamed(&'static str),
+    NullIfEmpty,
+    /// The name of a value of this enum, instead of its number.
+    NameOf(&'static str),
+}
+
+/// The messages that have a JSON form. A field that is added to one of them appears in the JSON, and must then stay.
+const JSON_MESSAGES: &[&str] = &[
+    "backups.v1.BackupDescription",
+    "backups.v1.BackupListing",
+    "backups.v1.BackupPartition",
+    "backups.v1.BackupTopic",
+    "backups.v1.CleanBucketResponse",
+    "backups.v1.ConfigureBackupsRequest",
+    "balancer.v1.BrokerForecast",
+    "balancer.v1.BrokerLoad",
+    "balancer.v1.ConfigureRequest",
+    "balancer.v1.Delay",
+    "balancer.v1.DescribeResponse",
+    "balancer.v1.Move",
+    "balancer.v1.Obstacle",
+    "balancer.v1.Pause",
+    "balancer.v1.PlanResponse",
+    "balancer.v1.Rebalance",
+    "balancer.v1.Settings",
+    "links.v1.AcceptedGap",
+    "links.v1.CheckLinkResponse",
+    "links.v1.Difference",
+    "links.v1.LinkOverview",
+    "links.v1.LinkSpec",
+    "links.v1.PartitionCount",
+    "links.v1.Problem",
+    "links.v1.SourceTopic",
+];
+
+#[rustfmt::skip]
+const JSON_FIELDS: &[(&str, Form)] = &[
+    ("backups.v1.BackupDescription.topics", Form::Skipped),
+    ("backups.v1.BackupTopic.left_out", Form::Skipped),
+    ("backups.v1.CleanBucketResponse.done", Form::Skipped),
+    ("backups.v1.CleanBucketResponse.doubts", Form::Renamed("reasons")),
+    ("backups.v1.CleanBucketResponse.ticket", Form::Skipped),
+    ("balancer.v1.Move.state", Form::NullIfEmpty),
+    ("balancer.v1.Move.topic", Form::NullIfEmpty),
+    ("balancer.v1.Obstacle.cause", Form::NullIfEmpty),
+    ("balancer.v1.Obstacle.hot_slot_percent", Form::Skipped),
+    ("balancer.v1.Obstacle.mean_traffic", Form::Skipped),
+    ("balancer.v1.Obstacle.possible_replicas", Form::Skipped),
+    ("balancer.v1.Obstacle.topic", Form::NullIfEmpty),
+    ("balancer.v1.Obstacle.traffic", Form::Skipped),
+    ("links.v1.CheckLinkResponse.source_cluster", Form::NullIfEmpty),
+    ("links.v1.LinkOverview.partitions", Form::Renamed("partition_count")),
+    ("links.v1.LinkOverview.problems", Form::Renamed("problem_count")),
+    ("links.v1.LinkOverview.spec", Form::Renamed("settings")),
+    ("links.v1.LinkOverview.state", Form::NameOf("LinkState")),
+    ("links.v1.LinkOverview.topics", Form::Renamed("topic_count")),
+    ("links.v1.LinkSpec.name", Form::Skipped),
+    ("links.v1.Problem.severity", Form::NameOf("Severity")),
+    ("links.v1.SourceTopic.bytes", Form::Renamed("size_bytes")),
+    ("links.v1.SourceTopic.name", Form::Renamed("topic")),
+    ("links.v1.SourceTopic.partitions", Form::Renamed("partition_count")),
+];

@@ -1,6 +1,5 @@
 //! `raftline cluster rebalance` and `raftline cluster balancer` (docs/balancing.md).
 
-mod documents;
 mod options;
 mod text;
 
@@ -25,7 +24,7 @@ pub(super) async fn rebalance(common: &GlobalOptions, args: RebalanceArgs) -> an
     if args.dry_run {
         let plan = calls.plan(&pb::PlanRequest::default()).await?;
         let state = calls.describe(&pb::DescribeRequest::default()).await?;
-        return common.print(&text::plan(&plan, &state), &documents::plan(&plan));
+        return common.print(&text::plan(&plan, &state), &json!(plan));
     }
 
     if args.cancel {
@@ -52,7 +51,7 @@ pub(super) async fn rebalance(common: &GlobalOptions, args: RebalanceArgs) -> an
         if args.follow && is_active(&state) {
             return follow(common, &admin, state.requested_at_ms).await;
         }
-        return common.print(&text::rebalance(&state), &documents::state(&state));
+        return common.print(&text::rebalance(&state), &json!(state));
     }
 
     let started = calls.start(&pb::StartRequest {}).await?;
@@ -84,7 +83,7 @@ pub(super) async fn configure(common: &GlobalOptions, args: BalancerArgs) -> any
 
     if args == BalancerArgs::default() {
         let state = calls.describe(&pb::DescribeRequest::default()).await?;
-        return common.print(&text::state(&state), &documents::state(&state));
+        return common.print(&text::state(&state), &json!(state));
     }
 
     let request = pb::ConfigureRequest {
@@ -102,7 +101,7 @@ pub(super) async fn configure(common: &GlobalOptions, args: BalancerArgs) -> any
 
     common.print(
         &text::settings(&settings, &response.drained),
-        &json!({ "settings": documents::settings(&settings), "drained": response.drained }),
+        &json!({ "settings": settings, "drained": response.drained }),
     )
 }
 
@@ -190,7 +189,7 @@ async fn follow(
     };
     drop(progress);
 
-    common.print(&text::rebalance(&state), &documents::state(&state))?;
+    common.print(&text::rebalance(&state), &json!(state))?;
     require!(
         !was_cancelled(&state, requested_at),
         Code::Cancelled,

@@ -105,18 +105,9 @@ pub(super) async fn clients(common: &GlobalOptions, args: ClientsArgs) -> anyhow
     };
 
     let document = |(node, client): &(u32, ClientConnection)| {
-        json!({
-            "node": node,
-            "address": client.address,
-            "listener": client.listener,
-            "protocol": client.protocol,
-            "tls": client.tls,
-            "principal": client.principal,
-            "client_id": client.client_id,
-            "age_ms": client.age_ms,
-            "received_bytes": client.received_bytes,
-            "sent_bytes": client.sent_bytes,
-        })
+        let mut document = json!(client);
+        document["node"] = json!(node);
+        document
     };
 
     let headings = [

@@ -106,18 +106,12 @@ fn print_outcome(
     losses: &[String],
 ) -> anyhow::Result<()> {
     let mut rows = Vec::new();
-    let mut partitions = Vec::new();
     for restored in &plan.partitions {
         rows.push(vec![
             restored.partition.to_string(),
             restored.start_offset.to_string(),
             restored.end_offset.to_string(),
         ]);
-        partitions.push(json!({
-            "partition": restored.partition,
-            "start_offset": restored.start_offset,
-            "end_offset": restored.end_offset,
-        }));
     }
 
     let backup = plan.backup.unwrap_or_default();
@@ -141,7 +135,7 @@ fn print_outcome(
         "topic": plan.topic,
         "source_topic": request.topic,
         "backup": { "id": backup.id, "time_ms": backup.time_ms, "consistent": backup.consistent },
-        "partitions": partitions,
+        "partitions": plan.partitions,
         "warnings": plan.warnings,
         "losses": losses,
         "restored": !request.dry_run,

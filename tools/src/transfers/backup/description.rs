@@ -63,34 +63,10 @@ pub(super) fn document(backup: &BackupDescription) -> Value {
     let omissions =
         left_out(backup).map(|topic| json!({ "name": topic.name, "reason": topic.left_out }));
 
-    json!({
-        "id": backup.id,
-        "time_ms": backup.time_ms,
-        "consistent": backup.consistent,
-        "inconsistencies": backup.inconsistencies,
-        "cluster_id": backup.cluster_id,
-        "commit_delay_us": backup.commit_delay_us,
-        "topics": included(backup).map(topic_document).collect::<Value>(),
-        "left_out": omissions.collect::<Value>(),
-    })
-}
-
-fn topic_document(topic: &BackupTopic) -> Value {
-    let partitions = topic.partitions.iter().map(|partition| {
-        json!({
-            "partition": partition.partition,
-            "start_offset": partition.start_offset,
-            "end_offset": partition.end_offset,
-        })
-    });
-
-    json!({
-        "name": topic.name,
-        "id": topic.id,
-        "partition_count": topic.partition_count,
-        "offset_count": topic.offset_count,
-        "partitions": partitions.collect::<Value>(),
-    })
+    let mut document = json!(backup);
+    document["topics"] = included(backup).map(|topic| json!(topic)).collect();
+    document["left_out"] = omissions.collect();
+    document
 }
 
 /// Lists the included topics, and their partitions if the description has them.

@@ -6,7 +6,6 @@ use crate::support::progress::Progress;
 use crate::verdict;
 use anyhow::Context as _;
 use raftline_client::BackupCalls;
-use raftline_proto::backup_api::damaged_object::Damage;
 use raftline_proto::backup_api::{DamagedObject, VerifyBucketRequest, VerifyBucketResponse};
 use serde_json::{Value, json};
 use std::process::ExitCode;
@@ -134,7 +133,7 @@ fn damage_text(object: &DamagedObject) -> String {
 
     format!(
         "\n{place}: {}{repair}\n  {}\n",
-        damage_name(object.damage()),
+        object.damage(),
         printable(&object.key)
     )
 }
@@ -144,7 +143,7 @@ fn damage_document(object: &DamagedObject) -> Value {
 
     json!({
         "key": object.key,
-        "damage": damage_name(object.damage()),
+        "damage": object.damage().to_string(),
         "topic": has_records.then_some(&object.topic),
         "partition": has_records.then_some(object.partition),
         "start_offset": has_records.then_some(object.start_offset),
@@ -152,13 +151,4 @@ fn damage_document(object: &DamagedObject) -> Value {
         "repaired": object.repaired,
         "repair_error": (!object.repair_error.is_empty()).then_some(&object.repair_error),
     })
-}
-
-const fn damage_name(damage: Damage) -> &'static str {
-    match damage {
-        Damage::Unspecified => "damaged",
-        Damage::Missing => "missing",
-        Damage::Corrupt => "corrupt",
-        Damage::Different => "different",
-    }
 }

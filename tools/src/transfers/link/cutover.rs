@@ -9,7 +9,7 @@ use crate::support::progress::Progress;
 use raftline_client::LinkCalls;
 use raftline_proto::link_api::{self as pb, CutoverState};
 use raftline_proto::links::Cutover;
-use serde_json::{Value, json};
+use serde_json::json;
 use std::collections::BTreeMap;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -85,16 +85,6 @@ pub(super) async fn failover(
     report(common, args, Cutover::Failover, &response)
 }
 
-pub(super) const fn state_name(state: CutoverState) -> &'static str {
-    match state {
-        CutoverState::Unspecified => "unknown",
-        CutoverState::Blocked => "blocked",
-        CutoverState::Ready => "ready",
-        CutoverState::Ending => "ending",
-        CutoverState::Done => "done",
-    }
-}
-
 fn request(args: &CutoverArgs) -> pb::CutoverRequest {
     pb::CutoverRequest {
         name: args.selection.name.clone(),
@@ -164,15 +154,15 @@ fn report(
     let state = response.state();
     let document = json!({
         "link": name,
-        "state": state_name(state),
+        "state": state.to_string(),
         "dry_run": args.dry_run,
         "topics": status::topic_documents(&response.topics),
         "partition_count": response.partitions,
         "closed_partitions": response.closed_partitions,
-        "blockers": problems::documents(&response.blockers),
-        "warnings": problems::documents(&response.warnings),
-        "aborted_transactions": count_documents(&response.aborted_transactions),
-        "late_records": count_documents(&response.late_records),
+        "blockers": response.blockers,
+        "warnings": response.warnings,
+        "aborted_transactions": response.aborted_transactions,
+        "late_records": response.late_records,
     });
     common.print(&text(args, cutover, response), &document)?;
 
@@ -276,13 +266,6 @@ fn counts_table(caption: &str, heading: &str, counts: &[pb::PartitionCount]) -> 
         "\n{caption}:\n\n{}",
         table(&["TOPIC", ">PARTITION", heading], &rows)
     )
-}
-
-fn count_documents(counts: &[pb::PartitionCount]) -> Value {
-    counts
-        .iter()
-        .map(|entry| json!({ "topic": entry.topic, "partition": entry.partition, "count": entry.count }))
-        .collect()
 }
 
 const LOSS: &str = "A failover loses the records that are not copied yet, and aborts open transactions.\n\

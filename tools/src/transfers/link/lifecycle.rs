@@ -10,7 +10,7 @@ use anyhow::Context as _;
 use clap::Args;
 use raftline_client::LinkCalls;
 use raftline_proto::link_api::{self as pb, Severity};
-use serde_json::{Value, json};
+use serde_json::json;
 use std::process::ExitCode;
 
 /// The options of `raftline link create` and `update`.
@@ -86,16 +86,8 @@ pub(super) async fn check(
         ),
     };
 
-    let document = json!({
-        "ready": errors == 0,
-        "source_cluster": Some(&report.source_cluster).filter(|id| !id.is_empty()),
-        "source_brokers": report.source_brokers,
-        "topics": topic_documents(&report.topics),
-        "groups": report.groups,
-        "subjects": report.subjects,
-        "required_bytes": report.required_bytes,
-        "problems": problems::documents(&report.problems),
-    });
+    let mut document = json!(report);
+    document["ready"] = json!(errors == 0);
 
     common.print(text.trim_start(), &document)?;
     Ok(verdict(errors == 0))
@@ -145,8 +137,8 @@ pub(super) async fn create(
         "created": !dry_run,
         "dry_run": dry_run,
         "source_cluster": created.source_cluster,
-        "topics": topic_documents(&created.topics),
-        "problems": problems::documents(&created.problems),
+        "topics": created.topics,
+        "problems": created.problems,
     });
 
     common.print(&text, &document)?;
@@ -193,7 +185,8 @@ pub(super) async fn update(
     } else {
         format!("Updated link {name}")
     };
-    let document = json!({ "link": name, "updated": !dry_run, "dry_run": dry_run, "settings": settings::document(&spec) });
+    let document =
+        json!({ "link": name, "updated": !dry_run, "dry_run": dry_run, "settings": spec });
 
     common.print(
         &format!("{heading}:\n\n{}", settings::text(&spec)),
@@ -246,14 +239,12 @@ pub(super) async fn resume(
     };
 
     let mut rows = Vec::new();
-    let mut gaps = Vec::new();
     for gap in &resumed.accepted_gaps {
         rows.push(vec![
             gap.topic.clone(),
             gap.partition.to_string(),
             gap.offset.to_string(),
         ]);
-        gaps.push(json!({ "topic": gap.topic, "partition": gap.partition, "offset": gap.offset }));
     }
 
     if !rows.is_empty() {
@@ -270,7 +261,7 @@ pub(super) async fn resume(
         "resumed": !args.dry_run,
         "dry_run": args.dry_run,
         "resumed_partitions": resumed.resumed_partitions,
-        "accepted_gaps": gaps,
+        "accepted_gaps": resumed.accepted_gaps,
     });
 
     common.print(&text, &document)?;
@@ -324,11 +315,4 @@ fn topics_table(topics: &[pb::SourceTopic]) -> String {
     let rows: Vec<_> = topics.iter().map(row).collect();
 
     format!("\n{}", table(&["TOPIC", ">PARTITIONS", ">SIZE"], &rows))
-}
-
-fn topic_documents(topics: &[pb::SourceTopic]) -> Value {
-    topics
-        .iter()
-        .map(|topic| json!({ "topic": topic.name, "partition_count": topic.partitions, "size_bytes": topic.bytes }))
-        .collect()
 }

@@ -2,7 +2,6 @@
 
 use crate::support::output::printable;
 use raftline_proto::link_api::{Problem, Severity};
-use serde_json::{Value, json};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
@@ -35,8 +34,7 @@ pub(super) fn text(problems: &[Problem]) -> String {
         };
 
         text += &format!(
-            "\n{}: {}{}\n",
-            severity_name(severity),
+            "\n{severity}: {}{}\n",
             printable(&subject),
             printable(message)
         );
@@ -70,28 +68,6 @@ pub(super) fn count(problems: &[Problem], severity: Severity) -> usize {
         .iter()
         .filter(|problem| problem.severity() == severity)
         .count()
-}
-
-pub(super) fn documents(problems: &[Problem]) -> Value {
-    problems.iter().map(document).collect()
-}
-
-pub(super) fn document(problem: &Problem) -> Value {
-    json!({
-        "severity": severity_name(problem.severity()),
-        "code": problem.code,
-        "resource": problem.resource,
-        "message": problem.message,
-        "next_step": problem.next_step,
-    })
-}
-
-const fn severity_name(severity: Severity) -> &'static str {
-    match severity {
-        Severity::Error => "error",
-        Severity::Warning | Severity::Unspecified => "warning",
-        Severity::Note => "note",
-    }
 }
 
 const RESOURCES_NAMED_MAX: usize = 10;

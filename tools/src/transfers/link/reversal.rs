@@ -1,9 +1,7 @@
 //! `raftline link reverse`, the only command that talks to both clusters.
 
-use super::settings::{self, SettingsArgs};
-use super::{
-    CutoverArgs, DRY_RUN, ENDING_WAIT, POLL_INTERVAL, counted, cutover, problems, status, verdict,
-};
+use super::settings::SettingsArgs;
+use super::{CutoverArgs, DRY_RUN, ENDING_WAIT, POLL_INTERVAL, counted, problems, status, verdict};
 use crate::cli::Cli;
 use crate::local::context;
 use crate::support::failure::{Code, fail, require};
@@ -201,12 +199,12 @@ fn report(
 
     let document = json!({
         "link": name,
-        "state": cutover::state_name(state),
+        "state": state.to_string(),
         "dry_run": request.dry_run,
-        "settings": settings::document(&spec),
+        "settings": spec,
         "topics": status::topic_documents(&request.topics),
-        "blockers": problems::documents(&blockers),
-        "warnings": problems::documents(&warnings),
+        "blockers": blockers,
+        "warnings": warnings,
     });
     common.print(&text, &document)?;
 

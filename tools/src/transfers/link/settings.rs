@@ -1,9 +1,8 @@
-//! A link's settings: as flags, as text and as JSON.
+//! A link's settings: as flags and as text.
 
 use crate::support::{output, units};
 use clap::Args;
 use raftline_proto::link_api::LinkSpec;
-use serde_json::{Value, json};
 
 /// The flags that set a link's settings.
 #[derive(Debug, Default, PartialEq, Eq, Args)]
@@ -113,21 +112,6 @@ pub(super) fn fact(label: &str, value: &str) -> String {
     }
 
     format!("{label:<17}{}\n", output::printable(value))
-}
-
-pub(super) fn document(spec: &LinkSpec) -> Value {
-    json!({
-        "source": spec.source,
-        "credentials": spec.credentials,
-        "registry": spec.registry,
-        "topics": spec.topics,
-        "excluded_topics": spec.excluded_topics,
-        "groups": spec.groups,
-        "bytes_per_second": spec.bytes_per_second,
-        "follow_deletions": spec.follow_deletions,
-        "copy_acls": spec.copy_acls,
-        "copy_quotas": spec.copy_quotas,
-    })
 }
 
 fn replaced(old: Vec<String>, mut given: Vec<String>) -> Vec<String> {

@@ -55,7 +55,7 @@ pub(super) async fn describe(
     if common.output == OutputFormat::Json {
         let mut document = link_document(&link);
         document["topics"] = topic_documents(&described.topics);
-        document["problems"] = problems::documents(&described.problems);
+        document["problems"] = json!(described.problems);
         document["groups"] = json!(described.groups);
         document["metadata_copied_at_ms"] = json!(described.metadata_copied_at_ms);
         document["offsets_copied_at_ms"] = json!(described.offsets_copied_at_ms);
@@ -134,7 +134,7 @@ pub(super) fn topic_documents(topics: &[pb::LinkedTopic]) -> Value {
     let document = |topic: &pb::LinkedTopic| {
         json!({
             "topic": topic.name,
-            "phase": phase_name(topic.phase()),
+            "phase": topic.phase().to_string(),
             "partition_count": topic.partition_count,
             "lag": topic.lag,
             "lag_ms": topic.lag_ms,
@@ -147,7 +147,7 @@ pub(super) fn topic_documents(topics: &[pb::LinkedTopic]) -> Value {
 }
 
 fn topic_row(topic: &pb::LinkedTopic) -> Vec<String> {
-    let mut state = phase_name(topic.phase()).replace('_', " ");
+    let mut state = topic.phase().to_string().replace('_', " ");
     let mut lag = output::count(topic.lag);
 
     if topic.phase() == TopicPhase::Copying {
@@ -162,9 +162,9 @@ fn topic_row(topic: &pb::LinkedTopic) -> Vec<String> {
                 .filter(|partition| partition.state() == unusual)
                 .count();
             if count == topic.partition_count as usize {
-                state = state_name(unusual).to_owned();
+                state = unusual.to_string();
             } else if count > 0 {
-                state += &format!(", {count} {}", state_name(unusual));
+                state += &format!(", {count} {unusual}");
             }
         }
 
@@ -200,7 +200,7 @@ fn partitions_table(topics: &[pb::LinkedTopic]) -> String {
                 known(copied_end(partition)),
                 known(partition.source_end),
                 time_behind(partition.lag_ms),
-                state_name(partition.state()).to_owned(),
+                partition.state().to_string(),
             ]);
         }
     }
@@ -218,7 +218,7 @@ fn partitions_table(topics: &[pb::LinkedTopic]) -> String {
 
 /// Describes a link's state, and everything that needs attention.
 fn condition(link: &pb::LinkOverview) -> String {
-    let mut parts = vec![link_state_name(link.state()).to_owned()];
+    let mut parts = vec![link.state().to_string()];
     for (count, noun) in [
         (link.stopped_partitions, "stopped partition"),
         (link.retrying_partitions, "retrying partition"),
@@ -242,61 +242,19 @@ fn copied_end(partition: &pb::LinkedPartition) -> Option<u64> {
 }
 
 fn link_document(link: &pb::LinkOverview) -> Value {
-    json!({
-        "link": link.spec.as_ref().map(|spec| &spec.name),
-        "state": link_state_name(link.state()),
-        "source_cluster": link.source_cluster,
-        "settings": link.spec.as_ref().map(settings::document),
-        "topic_count": link.topics,
-        "partition_count": link.partitions,
-        "stopped_partitions": link.stopped_partitions,
-        "retrying_partitions": link.retrying_partitions,
-        "unknown_partitions": link.unknown_partitions,
-        "lag": link.lag,
-        "lag_ms": link.lag_ms,
-        "problem_count": link.problems,
-    })
+    let mut document = json!(link);
+    document["link"] = json!(link.spec.as_ref().map(|spec| &spec.name));
+    document
 }
 
 fn partition_document(partition: &pb::LinkedPartition) -> Value {
     json!({
         "partition": partition.partition,
-        "state": state_name(partition.state()),
+        "state": partition.state().to_string(),
         "copied_end": copied_end(partition),
         "source_end": partition.source_end,
         "lag_ms": partition.lag_ms,
-        "problem": partition.problem.as_ref().map(problems::document),
+        "problem": partition.problem,
         "can_accept_gap": partition.can_accept_gap,
     })
-}
-
-const fn link_state_name(state: LinkState) -> &'static str {
-    match state {
-        LinkState::Unspecified => "unknown",
-        LinkState::Active => "active",
-        LinkState::Paused => "paused",
-        LinkState::Ended => "ended",
-    }
-}
-
-const fn phase_name(phase: TopicPhase) -> &'static str {
-    match phase {
-        TopicPhase::Unspecified => "unknown",
-        TopicPhase::Copying => "copying",
-        TopicPhase::Promoting => "promoting",
-        TopicPhase::FailingOver => "failing_over",
-        TopicPhase::Promoted => "promoted",
-        TopicPhase::FailedOver => "failed_over",
-    }
-}
-
-const fn state_name(state: PartitionState) -> &'static str {
-    match state {
-        PartitionState::Unspecified => "unknown",
-        PartitionState::Copying => "copying",
-        PartitionState::Paused => "paused",
-        PartitionState::Retrying => "retrying",
-        PartitionState::Stopped => "stopped",
-        PartitionState::Closed => "closed",
-    }
 }

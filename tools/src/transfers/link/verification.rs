@@ -23,17 +23,10 @@ struct Comparison {
     compared_records: u64,
     difference_count: u64,
     /// The first differences.
-    differences: Vec<Difference>,
+    differences: Vec<pb::Difference>,
     /// The findings about the whole link, which the first partition's request asks for.
     #[serde(skip)]
     problems: Vec<pb::Problem>,
-}
-
-#[derive(Serialize)]
-struct Difference {
-    offset: u64,
-    code: String,
-    message: String,
 }
 
 pub(super) async fn run(
@@ -131,7 +124,7 @@ pub(super) async fn run(
         "difference_count": differences,
         "lag": lag,
         "partitions": comparisons,
-        "problems": problems::documents(&findings),
+        "problems": findings,
     });
 
     common.print(&text, &document)?;
@@ -165,18 +158,8 @@ async fn compare(
         comparison.problems.extend(part.problems);
 
         let space = DIFFERENCES_LISTED_MAX - comparison.differences.len();
-        for pb::Difference {
-            offset,
-            code,
-            message,
-        } in part.differences.into_iter().take(space)
-        {
-            comparison.differences.push(Difference {
-                offset,
-                code,
-                message,
-            });
-        }
+        let listed = part.differences.into_iter().take(space);
+        comparison.differences.extend(listed);
 
         progress.show(&format!(
             "Comparing {place} ({ordinal}): offset {} of {}",
