@@ -10,7 +10,7 @@ use raftline_tests::mutations;
 use toml::Table;
 
 /// Each crate's folder and layer. A crate may depend only on crates of lower layers.
-const LAYERS: [(&str, u8); 42] = [
+const LAYERS: [(&str, u8); 43] = [
     ("storage/platform", 0),
     ("tests/wait", 0),
     ("proto/model", 0),
@@ -24,8 +24,9 @@ const LAYERS: [(&str, u8); 42] = [
     ("broker/machines/lua", 2),
     ("broker/core/common", 2),
     ("broker/core/shard", 3),
-    ("broker/transfers/kafka-client", 3),
+    ("broker/core/http-client", 3),
     ("client", 3),
+    ("broker/transfers/kafka-client", 4),
     ("broker/transfers/balancer", 4),
     ("broker/transfers/redrive", 4),
     ("broker/machines/runtime", 4),

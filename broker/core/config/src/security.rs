@@ -12,7 +12,6 @@ mod policy;
 mod token_keys;
 
 pub use certificates::{Certificates, ClientCertificate};
-pub use jwks_client::is_loopback;
 pub use peer_names::{CertifiedPeer, PeerName};
 pub use peer_tls::{NoTlsAnswer, PeerConnector, PeerProtocol};
 pub use policy::{

@@ -4,8 +4,9 @@
 use super::{ConfigError, KafkaListener, Reader, TablesConfig, host_port, ranged};
 use crate::security::{
     AclMode, ConnectionLimits, ListenerSecurity, OAuthConfig, PeerName, PeerTls, SecurityConfig,
-    TlsFiles, TlsMode, is_loopback,
+    TlsFiles, TlsMode,
 };
+use raftline_http_client::is_loopback;
 use raftline_security::mapping::RuleSyntaxError;
 use raftline_security::sasl::Mechanism;
 use raftline_security::tokens::TokenRules;

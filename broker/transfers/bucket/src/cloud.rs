@@ -1,7 +1,6 @@
 //! A bucket in S3, Azure Blob Storage or Google Cloud Storage. `object_store` builds and signs the requests, and
 //! [`transport`] sends them.
 
-mod activity;
 mod failure;
 mod keys;
 mod stores;

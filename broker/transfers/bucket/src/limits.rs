@@ -53,12 +53,6 @@ pub(crate) const BATCH_RESPONSE_BYTES_MAX: usize = 16 << 10;
 /// The size of an error response in which its code is looked up.
 pub(crate) const ERROR_BYTES_MAX: usize = 64 << 10;
 
-/// The unused connections that stay open.
-pub(crate) const IDLE_CONNECTIONS_MAX: usize = 32;
-
-/// The time after which an unused connection is not used again, because a firewall may have dropped it.
-pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
-
 /// The threads for HTTP and TLS.
 pub(crate) const NETWORK_THREADS_MAX: usize = 4;
 

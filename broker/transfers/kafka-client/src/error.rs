@@ -1,6 +1,7 @@
 //! The errors of the client. None holds a secret, or unescaped text from the source.
 
 use crate::limits::QUOTED_CHARS_MAX;
+use raftline_http_client::Error as HttpError;
 use raftline_kafka::error::{ErrorCode, Retry};
 use raftline_kafka::wire::WireError;
 use std::fmt;
@@ -101,6 +102,21 @@ impl From<KafkaCode> for ClientError {
 impl From<ErrorCode> for ClientError {
     fn from(code: ErrorCode) -> Self {
         KafkaCode(code.code()).into()
+    }
+}
+
+impl From<HttpError> for ClientError {
+    fn from(error: HttpError) -> Self {
+        match error {
+            HttpError::Url => Self::Config(error.to_string()),
+            HttpError::Network { address, cause } | HttpError::Tls { address, cause } => {
+                Self::from_io(&address, &cause)
+            }
+            HttpError::Timeout { address, .. } => Self::Timeout {
+                address: printable(&address),
+            },
+            HttpError::Oversized { bytes, bytes_max } => Self::Oversized { bytes, bytes_max },
+        }
     }
 }
 

@@ -13,34 +13,19 @@ use crate::limits::{
 use crate::wire::{Budget, CLIENT_ID, Result};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use bytes::Bytes;
-use http_body_util::{BodyExt, Empty};
-use hyper::client::conn::http1::{self, SendRequest};
 use hyper::{HeaderMap, Request, StatusCode, Uri, header};
-use hyper_util::rt::TokioIo;
-use parking_lot::Mutex;
-use raftline_security::rustls::ClientConfig;
-use raftline_security::{Secret, tls};
+use raftline_http_client::{Client, Reuse};
+use raftline_security::Secret;
 use serde_json::Value;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::task::JoinSet;
 
 /// A client of one schema registry. It follows no redirect, which could lead the login to another host.
 pub struct RegistryClient {
-    address: String,
-    authority: String,
-    base_path: String,
-    tls: Option<Arc<ClientConfig>>,
+    base_url: String,
     login: Option<Secret>,
-    idle: Mutex<Option<Channel>>,
+    http: Client,
     pub(crate) pacer: Arc<Pacer>,
-}
-
-struct Channel {
-    sender: SendRequest<Empty<Bytes>>,
-    /// The task that does the connection's I/O, until the channel is dropped.
-    _driver: JoinSet<hyper::Result<()>>,
 }
 
 impl RegistryClient {
@@ -53,24 +38,19 @@ impl RegistryClient {
 
         let url: Uri = url.trim().parse().map_err(|_| invalid())?;
         let authority = url.authority().ok_or_else(invalid)?;
-        let (tls, default_port) = match url.scheme_str() {
-            Some("http") => (None, 80),
-            Some("https") => (Some(credentials.registry_tls()?), 443),
+        let tls = match url.scheme_str() {
+            Some("http") => None,
+            Some("https") => Some(credentials.registry_tls()?),
             _ => return Err(invalid()),
         };
-        let port = if authority.as_str() == authority.host() {
-            default_port
-        } else {
-            authority.port_u16().ok_or_else(invalid)?
-        };
+        if authority.as_str() != authority.host() && authority.port_u16().is_none() {
+            return Err(invalid());
+        }
 
         Ok(Self {
-            address: format!("{}:{port}", authority.host()),
-            authority: authority.to_string(),
-            base_path: url.path().trim_end_matches('/').to_owned(),
-            tls,
+            base_url: url.to_string().trim_end_matches('/').to_owned(),
             login: credentials.registry_login.clone(),
-            idle: Mutex::default(),
+            http: Client::new(tls, None, CONNECT_TIMEOUT),
             pacer: Arc::default(),
         })
     }
@@ -106,101 +86,56 @@ impl RegistryClient {
     async fn attempt(&self, path: &str) -> Result<Value> {
         self.pacer.wait().await;
 
-        let idle = self.idle.lock().take();
-        if let Some(channel) = idle {
-            match within(
-                REQUEST_TIMEOUT,
-                &self.address,
-                Box::pin(self.exchange(channel, path)),
-            )
-            .await
-            {
-                // Servers close idle connections.
-                Err(ClientError::Unreachable { .. }) => {}
-                outcome => return outcome,
-            }
-        }
-
-        let channel = within(CONNECT_TIMEOUT, &self.address, Box::pin(self.connect())).await?;
-        within(
-            REQUEST_TIMEOUT,
-            &self.address,
-            Box::pin(self.exchange(channel, path)),
-        )
-        .await
+        let exchange = Box::pin(self.exchange(path));
+        within(CONNECT_TIMEOUT + REQUEST_TIMEOUT, &self.base_url, exchange).await
     }
 
-    async fn connect(&self) -> Result<Channel> {
-        let stream = tls::connect(&self.address, self.tls.clone())
-            .await
-            .map_err(|error| ClientError::from_io(&self.address, &error))?;
-        let (sender, connection) = http1::handshake(TokioIo::new(stream))
-            .await
-            .map_err(|error| self.failure(error))?;
-
-        let mut driver = JoinSet::new();
-        driver.spawn(connection);
-        Ok(Channel {
-            sender,
-            _driver: driver,
-        })
-    }
-
-    async fn exchange(&self, mut channel: Channel, path: &str) -> Result<Value> {
-        let failed = |error| self.failure(error);
+    async fn exchange(&self, path: &str) -> Result<Value> {
         let request = self.request(path)?;
-        channel.sender.ready().await.map_err(failed)?;
-        let mut response = channel.sender.send_request(request).await.map_err(failed)?;
-        if is_busy(response.status().as_u16()) {
-            let pause = retry_after(response.headers()).unwrap_or_default();
-            if response.status() == StatusCode::TOO_MANY_REQUESTS {
+        let mut response = self
+            .http
+            .send(request, Reuse::Allowed, REQUEST_TIMEOUT)
+            .await?;
+        let status = response.head.status;
+        if is_busy(status.as_u16()) {
+            let pause = retry_after(&response.head.headers).unwrap_or_default();
+            if status == StatusCode::TOO_MANY_REQUESTS {
                 self.pacer.refused(pause);
             } else {
                 self.pacer.pause(pause);
             }
         }
 
-        let budget = Budget::new(REGISTRY_BYTES_MAX);
-        let mut body = Vec::new();
-        while let Some(frame) = response.frame().await {
-            if let Some(data) = frame.map_err(failed)?.data_ref() {
-                budget.charge(data.len())?;
-                body.extend_from_slice(data);
-            }
-        }
-        *self.idle.lock() = Some(channel);
+        let body = response.read(REGISTRY_BYTES_MAX).await?;
+        self.http.release(response);
 
         let json = parse(&body);
-        if response.status() == StatusCode::OK {
+        if status == StatusCode::OK {
             return json;
         }
 
         let json = json.unwrap_or_default();
-        let message = match response.status().as_u16() {
+        let message = match status.as_u16() {
             300..=399 => Some("links follow no redirect. Give the registry's final URL"),
             401 | 403 => Some("check basic.auth.user.info in the link's credentials"),
             // The server's text could quote the login.
             _ => json["message"].as_str().filter(|_| self.login.is_none()),
         };
         Err(ClientError::Http {
-            status: response.status().as_u16(),
+            status: status.as_u16(),
             code: json["error_code"].as_i64(),
             message: message.map(printable),
         })
     }
 
-    fn request(&self, path: &str) -> Result<Request<Empty<Bytes>>> {
-        let mut request = Request::get(format!(
-            "{}/{}",
-            self.base_path,
-            path.trim_start_matches('/')
-        ))
-        .header(header::HOST, &self.authority)
-        .header(header::USER_AGENT, CLIENT_ID)
-        .header(
-            header::ACCEPT,
-            "application/vnd.schemaregistry.v1+json, application/json",
-        );
+    fn request(&self, path: &str) -> Result<Request<String>> {
+        let url = format!("{}/{}", self.base_url, path.trim_start_matches('/'));
+        let mut request = Request::get(url)
+            .header(header::USER_AGENT, CLIENT_ID)
+            .header(
+                header::ACCEPT,
+                "application/vnd.schemaregistry.v1+json, application/json",
+            );
         if let Some(login) = &self.login {
             request = request.header(
                 header::AUTHORIZATION,
@@ -208,13 +143,9 @@ impl RegistryClient {
             );
         }
 
-        request.body(Empty::new()).map_err(|_| {
+        request.body(String::new()).map_err(|_| {
             ClientError::Malformed(format!("`{}` is not a valid path", printable(path)))
         })
-    }
-
-    fn failure(&self, error: hyper::Error) -> ClientError {
-        ClientError::from_io(&self.address, &std::io::Error::other(error))
     }
 }
 

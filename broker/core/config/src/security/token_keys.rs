@@ -1,11 +1,11 @@
 //! The public keys of the token issuer, from a file or a URL. If a reload fails, the previous keys stay in use. If the
 //! issuer publishes an empty key set, every token is rejected.
 
-use super::jwks_client::{self, Proxy};
-use super::{LastReloadError, OAuthConfig};
+use super::{LastReloadError, OAuthConfig, jwks_client};
 use crate::limits::{FILES_READ_EVERY, JWKS_FETCH_EVERY, JWKS_FETCH_PAUSE, JWKS_FETCH_TIMEOUT};
 use crate::process_role::{Hangups, ProcessRole};
 use anyhow::Context;
+use raftline_http_client::Proxy;
 use raftline_security::files::{self, FileError};
 use raftline_security::tls;
 use raftline_security::tokens::KeySet;
@@ -144,7 +144,7 @@ async fn fetch(
     let tls =
         spawn_blocking(move || tls::client_config(jwks_authorities.as_deref(), None)).await??;
     let proxy = Proxy::from_environment(|name| role.variable(name));
-    let json = jwks_client::download(&jwks, tls.into(), proxy.as_ref()).await?;
+    let json = jwks_client::download(&jwks, tls.into(), proxy).await?;
     Ok(KeySet::parse(&json)?)
 }
 

@@ -4,6 +4,7 @@
 use crate::CloudLocation;
 use crate::limits::STORE_MESSAGE_CHARS_MAX;
 use hyper::http::response::Parts;
+use raftline_http_client as http_client;
 use raftline_tiering::bucket::BucketError;
 use std::error::Error;
 
@@ -113,6 +114,19 @@ impl Failure {
             | Self::Server(_)
             | Self::Oversized
             | Self::Unexpected => BucketError::Unavailable(message),
+        }
+    }
+}
+
+impl From<http_client::Error> for Failure {
+    fn from(error: http_client::Error) -> Self {
+        match error {
+            http_client::Error::Url => Self::Unexpected,
+            http_client::Error::Tls { .. } => Self::Tls(error.to_string()),
+            http_client::Error::Network { .. } | http_client::Error::Timeout { .. } => {
+                Self::Network(error.to_string())
+            }
+            http_client::Error::Oversized { .. } => Self::Oversized,
         }
     }
 }

@@ -12,7 +12,7 @@ use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, Checksum};
 use object_store::azure::{AzureConfigKey, MicrosoftAzureBuilder};
 use object_store::gcp::GoogleCloudStorageBuilder;
 use object_store::list::PaginatedListStore;
-use raftline_config::security::is_loopback;
+use raftline_http_client::is_loopback;
 use raftline_security::files;
 use std::path::Path;
 use std::sync::Arc;
