@@ -19,6 +19,7 @@ pub(crate) mod unserved;
 mod watch;
 
 use crate::limits::LOGIN_BYTES_MAX;
+use crate::method_rules::ETCD_IMPORT;
 use crate::middleware::{GatedService, GeneratedServer};
 use futures_util::StreamExt;
 use raftline_config::security::ListenerSecurity;
@@ -34,8 +35,6 @@ use raftline_services::broker::Broker;
 use raftline_services::request::{ETCD, Work};
 use std::sync::Arc;
 use tokio_stream::Stream;
-use tonic::codegen::http::header::AUTHORIZATION;
-use tonic::codegen::http::{HeaderMap, HeaderValue};
 use tonic::service::Routes;
 
 /// The implementation of all of etcd's services. tonic clones it for every connection.
@@ -79,28 +78,6 @@ pub fn connections(
         .filter_map(|secured| std::future::ready(secured.ok().flatten().map(Ok)))
 }
 
-/// Returns the credentials of a request on the etcd listener as an `Authorization` header. etcd's clients send them as
-/// `token`, and also send an outdated token with their next login.
-pub(crate) fn authorization(
-    headers: &mut HeaderMap,
-    permission: RequiredPermission,
-) -> Option<HeaderValue> {
-    let token = headers
-        .remove("token")
-        .or_else(|| headers.remove(AUTHORIZATION));
-    let token = token.filter(|token| permission != Public && !token.is_empty())?;
-    if token.as_bytes().contains(&b' ') {
-        return Some(token);
-    }
-    HeaderValue::from_bytes(&[b"Bearer ", token.as_bytes()].concat()).ok()
-}
-
-/// The prefix that distinguishes etcd's methods from the native API's in metrics and in the audit log.
-pub(crate) const METHOD_PREFIX: &str = "Etcd";
-
-/// The method whose requests have a size limit of their own.
-pub(crate) const IMPORT: &str = "EtcdImport";
-
 /// The methods that are served, each with its kind of work. The handlers check the permissions on the table.
 pub(crate) const METHODS: [(&str, Work, RequiredPermission); 26] = [
     ("EtcdRange", Work::Fetch, ByName),
@@ -119,7 +96,7 @@ pub(crate) const METHODS: [(&str, Work, RequiredPermission); 26] = [
     ("EtcdStatus", Work::Describe, ByName),
     ("EtcdDefragment", Work::Describe, ByName),
     ("EtcdSnapshot", Work::Fetch, ByName),
-    (IMPORT, Work::Produce, ByName),
+    (ETCD_IMPORT, Work::Produce, ByName),
     ("EtcdAuthStatus", Work::Describe, Public),
     ("EtcdAuthenticate", Work::Describe, Public),
     ("EtcdLock", Work::Produce, ByName),
@@ -134,6 +111,7 @@ pub(crate) const METHODS: [(&str, Work, RequiredPermission); 26] = [
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::method_rules::ETCD_PREFIX;
 
     #[test]
     fn the_method_table_matches_the_proto_files() {
@@ -148,7 +126,7 @@ mod tests {
         assert!(
             described.eq(METHODS
                 .iter()
-                .filter_map(|(name, ..)| name.strip_prefix(METHOD_PREFIX)))
+                .filter_map(|(name, ..)| name.strip_prefix(ETCD_PREFIX)))
         );
     }
 }

@@ -20,6 +20,7 @@ mod login;
 mod machine_calls;
 mod message_reader;
 mod metadata;
+mod method_rules;
 mod middleware;
 mod operations;
 pub mod peer_frames;

@@ -3,6 +3,7 @@
 pub(crate) use raftline_listener::limits::{
     FETCH_WAIT_MAX, PRODUCE_TIMEOUT_MAX, UNCOUNTED_BYTES_MAX,
 };
+use raftline_proto::resp::request::COMMAND_BYTES_MAX;
 pub(crate) use raftline_services::limits::{ENDS_MAX, KAFKA_FRAME_TIMEOUT};
 use std::time::Duration;
 
@@ -55,6 +56,9 @@ pub const GRPC_MEMORY_WAIT: Duration = Duration::from_secs(10);
 /// The maximum size of a gRPC request that the broker must decode before it can check the client's permissions. Produce
 /// requests are exempt. The decoded request can take forty times as much memory as its encoding.
 pub const AUTHORIZED_REQUEST_BYTES_MAX: usize = 4 << 20;
+
+/// The size limit of a request to a Redis table: one command of the largest size, and the message's own fields.
+pub(crate) const REDIS_REQUEST_BYTES_MAX: usize = COMMAND_BYTES_MAX + 16;
 
 /// The size limit of a login request of etcd's API.
 pub(crate) const LOGIN_BYTES_MAX: usize = 48 << 10;

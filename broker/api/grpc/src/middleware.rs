@@ -1,11 +1,16 @@
 //! The middleware in front of every gRPC method, for clients and for peers. It authenticates and admits the request,
 //! checks the permission that the method requires, and reserves memory for the request and its response.
 
-use super::errors;
-use super::etcd::gateway::JsonRequest;
-use super::message_reader::{MessageReader, PREFIX_BYTES, ReaderExtension, ReceivedMessage};
-use super::{etcd, queues, redis, request_lists, response_body};
-use crate::limits::AUTHORIZED_REQUEST_BYTES_MAX;
+use crate::etcd::errors::{of_admission, of_receiving};
+use crate::etcd::gateway::request_body::JsonRequest;
+use crate::etcd::unserved::of_grpc_path;
+use crate::limits::{AUTHORIZED_REQUEST_BYTES_MAX, REDIS_REQUEST_BYTES_MAX};
+use crate::message_reader::{MessageReader, PREFIX_BYTES, ReaderExtension, ReceivedMessage};
+use crate::method_rules::{
+    CONSUME_QUEUE, ETCD_IMPORT, ETCD_PREFIX, EXECUTE_COMMANDS, REQUEST_STREAMS, SMALL_MESSAGES,
+    STREAMS,
+};
+use crate::{errors, request_lists, response_body};
 use futures_util::future::BoxFuture;
 use http_body_util::Full;
 use raftline_config::security::AclMode;
@@ -137,7 +142,7 @@ impl RequestChecks {
             .methods
             .iter()
             .copied()
-            .find(|(name, ..)| name.trim_start_matches(etcd::METHOD_PREFIX) == method)?;
+            .find(|(name, ..)| name.trim_start_matches(ETCD_PREFIX) == method)?;
 
         let header = |name| request.headers().get(name)?.to_str().ok();
         let patience = header("grpc-timeout").and_then(parse_timeout);
@@ -168,7 +173,7 @@ impl RequestChecks {
             right,
         )) = self.context(&request)
         else {
-            if let Some(replaced) = etcd::unserved::of_grpc_path(request.uri().path()) {
+            if let Some(replaced) = of_grpc_path(request.uri().path()) {
                 return Box::pin(std::future::ready(Ok(replaced.into_http())));
             }
 
@@ -193,7 +198,7 @@ impl RequestChecks {
         let handler = Arc::clone(&self.handler);
         let broker = Arc::clone(&self.broker);
         let authorization = match &*context.listener {
-            ETCD => etcd::authorization(request.headers_mut(), right),
+            ETCD => etcd_authorization(request.headers_mut(), right),
             _ => request.headers_mut().remove(http::header::AUTHORIZATION),
         };
 
@@ -209,7 +214,7 @@ impl RequestChecks {
                 match admit(&broker, &visitor, (context, right), authorization).await {
                     Ok(admitted) => admitted,
                     Err(refusal) if is_of_etcd => {
-                        return Ok(etcd::errors::of_admission(&refusal, has_token).into_http());
+                        return Ok(of_admission(&refusal, has_token).into_http());
                     }
                     Err(refusal) => return Ok(refusal.into_http()),
                 };
@@ -345,17 +350,17 @@ async fn budget_body(
         return Ok(None);
     }
 
-    let is_of_tables = context.api.starts_with(etcd::METHOD_PREFIX);
+    let is_of_tables = context.api.starts_with(ETCD_PREFIX);
     let is_stream = REQUEST_STREAMS.contains(&context.api);
     let needs_decoding_to_authorize =
         broker.security.config.acls == AclMode::Enforce && right == ByName;
-    let bytes_max = if context.api == etcd::IMPORT {
+    let bytes_max = if context.api == ETCD_IMPORT {
         IMPORT_BYTES_MAX
     } else if is_of_tables {
         REQUEST_BYTES_MAX
-    } else if context.api == redis::EXECUTE {
-        redis::REQUEST_BYTES_MAX
-    } else if context.api == queues::CONSUME || needs_decoding_to_authorize && !is_stream {
+    } else if context.api == EXECUTE_COMMANDS {
+        REDIS_REQUEST_BYTES_MAX
+    } else if context.api == CONSUME_QUEUE || needs_decoding_to_authorize && !is_stream {
         AUTHORIZED_REQUEST_BYTES_MAX
     } else {
         MESSAGE_BYTES_MAX
@@ -377,7 +382,7 @@ async fn budget_body(
 
     let received = reader.only_message().await;
     if is_of_tables {
-        received.map_err(etcd::errors::of_receiving)
+        received.map_err(of_receiving)
     } else {
         received
     }
@@ -390,6 +395,22 @@ pub(crate) fn is_grpc(request: &http::Request<Body>) -> bool {
         .headers()
         .get(http::header::CONTENT_TYPE)
         .is_some_and(|it| it.as_bytes().starts_with(b"application/grpc"))
+}
+
+/// Returns the credentials of a request on the etcd listener as an `Authorization` header. etcd's clients send them as
+/// `token`, and also send an outdated token with their next login.
+pub(crate) fn etcd_authorization(
+    headers: &mut http::HeaderMap,
+    permission: RequiredPermission,
+) -> Option<http::HeaderValue> {
+    let token = headers
+        .remove("token")
+        .or_else(|| headers.remove(http::header::AUTHORIZATION));
+    let token = token.filter(|token| permission != Public && !token.is_empty())?;
+    if token.as_bytes().contains(&b' ') {
+        return Some(token);
+    }
+    http::HeaderValue::from_bytes(&[b"Bearer ", token.as_bytes()].concat()).ok()
 }
 
 /// Authenticates a request and applies the client's quotas using only the headers, so that a rejected client's body is
@@ -460,40 +481,6 @@ fn parse_timeout(value: &str) -> Option<Duration> {
     Some(unit * count)
 }
 
-/// The names of the streaming gRPC methods. Quotas and topic permissions are not checked when such a stream opens, but
-/// later, for each produce request or subscription reply. If a program embeds the broker and has installed a hook that
-/// can deny requests, that hook does run when the stream opens.
-const STREAMS: [&str; 10] = [
-    "Authenticate",
-    "Produce",
-    "TraceProduce",
-    "ProduceAt",
-    "Subscribe",
-    queues::CONSUME,
-    "Watch",
-    "EtcdWatch",
-    "EtcdLeaseKeepAlive",
-    "EtcdObserve",
-];
-
-/// The gRPC methods whose handlers receive a stream of requests through a `MessageReader`.
-const REQUEST_STREAMS: [&str; 4] = [
-    "Produce",
-    queues::CONSUME,
-    "EtcdWatch",
-    "EtcdLeaseKeepAlive",
-];
-
-/// The gRPC methods whose messages may be no larger than a login message. They are too small to count against the
-/// broker's memory limit for incoming messages.
-const SMALL_MESSAGES: [&str; 5] = [
-    "Authenticate",
-    "EtcdAuthenticate",
-    "Check",
-    "Watch",
-    "ServerReflectionInfo",
-];
-
 /// The methods of the login service and of gRPC's health and reflection services.
 pub(crate) const STANDARD_METHODS: [Method; 4] = [
     ("Authenticate", Work::Describe, Public),
@@ -530,20 +517,6 @@ mod tests {
             .filter_map(|line| line.trim().strip_prefix("rpc ")?.split('(').next());
 
         assert!(described.eq(PEER_METHODS.iter().map(|(name, ..)| *name)));
-    }
-
-    #[test]
-    fn every_request_stream_is_known_to_the_memory_budget() {
-        let api = include_str!("../../../../proto/proto/api.proto");
-        let streams = api
-            .lines()
-            .filter_map(|line| line.trim().strip_prefix("rpc ")?.split_once('('));
-        for (method, _) in streams.filter(|(_, request)| request.starts_with("stream ")) {
-            assert!(
-                method == "Produce" || SMALL_MESSAGES.contains(&method),
-                "{method}"
-            );
-        }
     }
 
     #[test]

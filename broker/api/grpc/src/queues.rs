@@ -5,6 +5,7 @@ mod stream;
 
 use crate::errors::{self, ErrorReply};
 use crate::message_reader::ReaderExtension;
+use crate::method_rules::CONSUME_QUEUE;
 use crate::middleware::{GatedService, context};
 use crate::response_body::reserving_stream;
 use crate::service::respond_with_result;
@@ -213,12 +214,10 @@ macro_rules! error_replies {
 
 error_replies!(ShareGroupHeartbeatReply ListShareGroupsReply DescribeShareGroupReply);
 
-pub(crate) const CONSUME: &str = "ConsumeQueue";
-
 /// The methods, each with its kind of work. Their permissions are in `permissions`.
 pub(crate) const METHODS: [(&str, Work, RequiredPermission); 9] = [
     ("ShareGroupHeartbeat", Work::Groups, ByName),
-    (CONSUME, Work::Fetch, ByName),
+    (CONSUME_QUEUE, Work::Fetch, ByName),
     ("ListShareGroups", Work::Describe, ByName),
     ("DescribeShareGroup", Work::Describe, ByName),
     ("ResetShareGroup", Work::Alter, ByName),

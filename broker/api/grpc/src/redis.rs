@@ -3,7 +3,8 @@
 
 use crate::errors::denial_status;
 use crate::etcd::errors::of_opening;
-use crate::limits::TABLE_CHUNK_BYTES;
+use crate::limits::{REDIS_REQUEST_BYTES_MAX, TABLE_CHUNK_BYTES};
+use crate::method_rules::EXECUTE_COMMANDS;
 use crate::middleware::{GatedService, context};
 use crate::table_body;
 use futures_util::future::join_all;
@@ -15,7 +16,7 @@ use raftline_proto::redis::redis_tables_server::{RedisTables, RedisTablesServer}
 use raftline_proto::redis::{
     DescribeReply, DescribeRequest, ExecuteReply, ExecuteRequest, SplitReply, SplitRequest,
 };
-use raftline_proto::resp::request::{COMMAND_BYTES_MAX, split_command};
+use raftline_proto::resp::request::split_command;
 use raftline_services::admission::permissions::RequiredPermission::{self, ByName};
 use raftline_services::broker::Broker;
 use raftline_services::request::{RequestContext, Work};
@@ -35,7 +36,7 @@ pub struct RedisService(Arc<Broker>);
 /// Returns the service, behind the checks that every gRPC request passes.
 pub(crate) fn service(broker: &Arc<Broker>) -> GatedService<RedisTablesServer<RedisService>> {
     let server = RedisTablesServer::new(RedisService(Arc::clone(broker)))
-        .max_decoding_message_size(REQUEST_BYTES_MAX);
+        .max_decoding_message_size(REDIS_REQUEST_BYTES_MAX);
     GatedService::for_clients(server, broker, &METHODS)
 }
 
@@ -270,17 +271,12 @@ fn parse(
     Ok([reads, writes])
 }
 
-pub(crate) const EXECUTE: &str = "ExecuteCommands";
-
 /// The methods, each with its kind of work. The handlers check the permissions on the table.
 pub(crate) const METHODS: [(&str, Work, RequiredPermission); 3] = [
-    (EXECUTE, Work::Produce, ByName),
+    (EXECUTE_COMMANDS, Work::Produce, ByName),
     ("DescribeRegions", Work::Describe, ByName),
     ("SplitRegion", Work::Alter, ByName),
 ];
-
-/// The size limit of a request: one command of the largest size, and the message's own fields.
-pub(crate) const REQUEST_BYTES_MAX: usize = COMMAND_BYTES_MAX + 16;
 
 /// The protobuf key of `ExecuteReply.replies`: field 1, with a length.
 const REPLIES_KEY: u8 = 1 << 3 | 2;

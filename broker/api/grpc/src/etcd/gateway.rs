@@ -9,7 +9,7 @@ mod json_writer;
 mod monitoring;
 mod paths;
 mod protobuf_writer;
-mod request_body;
+pub(crate) mod request_body;
 
 use crate::limits::JSON_REQUEST_TIMEOUT;
 use crate::message_reader::too_slow;
@@ -21,7 +21,7 @@ use hyper::body::Body as _;
 use monitoring::Probe;
 use raftline_admin::Admin;
 use raftline_listener::connection_security::ConnectionInfo;
-pub(crate) use request_body::JsonRequest;
+use request_body::JsonRequest;
 use std::convert::Infallible;
 use std::future::poll_fn;
 use std::sync::Arc;

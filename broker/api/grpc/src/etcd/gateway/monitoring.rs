@@ -1,9 +1,8 @@
 //! The paths of the etcd listener that report the version, the broker's health and its metrics.
 
 use super::json_response::{JSON, complete, metered};
-use crate::etcd::authorization;
 use crate::etcd::maintenance::API_VERSION;
-use crate::middleware::admit;
+use crate::middleware::{admit, etcd_authorization};
 use raftline_admin::Admin;
 use raftline_admin::metrics::exposition::ExpositionFormat;
 use raftline_listener::client_identity::ClientIdentity;
@@ -57,7 +56,7 @@ impl Probe {
             ..identity.client.clone()
         };
 
-        let credentials = authorization(&mut headers, permission);
+        let credentials = etcd_authorization(&mut headers, permission);
         let (context, _, _admitted) =
             admit(&admin.broker, identity, (context, permission), credentials).await?;
 
