@@ -5,6 +5,7 @@ pub use raftline_engine::view::TROUBLE_KEPT;
 pub use raftline_services::machines::monitor::MachineProblem;
 
 use crate::balancer::{BalancerService, BalancerWarning};
+use crate::findings::wording::abbreviate;
 use crate::limits::MACHINE_CHECK_INTERVAL;
 use crate::links::Links;
 use crate::links::warnings::{self, LinkWarning};
@@ -36,14 +37,12 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tonic::Code;
 
-/// The maximum number of partitions that are listed in one message of a failed health check.
-const PARTITIONS_NAMED_MAX: usize = 3;
-
 /// How often a broker that has just started checks whether its replicas have caught up.
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The service that reports whether this broker is live, ready and safe to stop.
 pub struct Health {
+    pub(crate) broker: Arc<Broker>,
     identity: Arc<Identity>,
     view: Arc<NodeView>,
     clock: Clock,
@@ -70,12 +69,13 @@ pub struct Health {
 
 impl Health {
     pub(crate) fn new(
-        broker: &Broker,
+        broker: &Arc<Broker>,
         balancer: &Arc<BalancerService>,
         links: &Arc<Links>,
         stopping: CancellationToken,
     ) -> Self {
         Self {
+            broker: Arc::clone(broker),
             identity: Arc::clone(&broker.identity),
             view: Arc::clone(&broker.view),
             clock: broker.clock,
@@ -147,7 +147,7 @@ impl Health {
                 let places: Vec<&String> = behind.values().collect();
                 reasons.push(format!(
                     "these replicas have not caught up since the broker started: {}",
-                    named(&places)
+                    abbreviate(&places)
                 ));
             }
             Some(_) => {}
@@ -217,7 +217,7 @@ impl Health {
             "records in {} have timestamps more than a century ahead, so retention counts their age from their \
              arrival. Check that the producers send milliseconds, or set message.timestamp.after.max.ms to reject \
              such records",
-            named(&partitions)
+            abbreviate(&partitions)
         ))
     }
 
@@ -226,38 +226,14 @@ impl Health {
         warnings::of(&self.links.summary(None), self.clock.now().wall)
     }
 
-    /// Returns [`Health::link_warnings`] as sentences.
-    pub fn link_messages(&self) -> Vec<String> {
-        self.link_warnings()
-            .into_iter()
-            .map(|warning| warning.message)
-            .collect()
-    }
-
     /// Returns the warnings about the bucket and backups, which [`Health::warnings`] does not include.
     pub fn bucket_warnings(&self) -> Vec<BucketWarning> {
         self.tiering.warnings()
     }
 
-    /// Returns [`Health::bucket_warnings`] as sentences.
-    pub fn bucket_messages(&self) -> Vec<String> {
-        self.bucket_warnings()
-            .into_iter()
-            .map(|warning| warning.message)
-            .collect()
-    }
-
     /// Returns the balancer's warnings, which [`Health::warnings`] does not include. Only the controller has any.
     pub fn balancer_warnings(&self) -> Vec<BalancerWarning> {
         self.balancer.warnings()
-    }
-
-    /// Returns [`Health::balancer_warnings`] as sentences.
-    pub fn balancer_messages(&self) -> Vec<String> {
-        self.balancer_warnings()
-            .into_iter()
-            .map(|warning| warning.message)
-            .collect()
     }
 
     /// Returns the local replicas whose state machine has failed or is blocked.
@@ -315,31 +291,6 @@ impl Health {
         unready.extend(self.machines.stopped(self.clock.monotonic()));
 
         unready
-    }
-
-    /// Returns [`Health::machine_problems`] and [`Health::loading_machines`] as sentences.
-    pub fn machine_messages(&self) -> Vec<String> {
-        let message = |(group, problem)| {
-            let partition = self.view.name_of(group);
-            match problem {
-                MachineProblem::CannotLoad(why) => {
-                    format!("this broker cannot serve {partition}, because {why}")
-                }
-                MachineProblem::Stalled(time) => format!(
-                    "{partition} has been busy with one step for {} s. If this persists, restart the broker",
-                    time.as_secs()
-                ),
-            }
-        };
-
-        let mut problems = self.machine_problems();
-        for (group, why) in self.loading_machines() {
-            problems
-                .entry(group)
-                .or_insert(MachineProblem::CannotLoad(why));
-        }
-
-        problems.into_iter().map(message).collect()
     }
 
     /// Returns whether a listener has recently refused a connection because of its connection limit or a lack of file
@@ -443,7 +394,8 @@ impl Health {
             last.dedup();
             majority.dedup();
             let reason = |partitions: &[String], why: &str, advice: &str| {
-                (!partitions.is_empty()).then(|| format!("{why}: {}. {advice}", named(partitions)))
+                (!partitions.is_empty())
+                    .then(|| format!("{why}: {}. {advice}", abbreviate(partitions)))
             };
             let last = reason(
                 &last,
@@ -673,17 +625,4 @@ fn describe_load(LoadProgress { next, end, .. }: LoadProgress) -> String {
 
 fn is_majority(voters: &[NodeId], counts: impl Fn(&NodeId) -> bool) -> bool {
     voters.iter().filter(|node| counts(node)).count() > voters.len() / 2
-}
-
-fn named(places: &[impl AsRef<str>]) -> String {
-    let first = places
-        .iter()
-        .take(PARTITIONS_NAMED_MAX)
-        .map(AsRef::as_ref)
-        .collect::<Vec<_>>()
-        .join(", ");
-    match places.len().saturating_sub(PARTITIONS_NAMED_MAX) {
-        0 => first,
-        more => format!("{first} and {more} more"),
-    }
 }

@@ -2,11 +2,13 @@
 //! checks that run before replicas are deleted.
 //!
 //! `overview` summarises all brokers, [`excerpts`] reads records, and [`answer_cache`] caches answers for the console's
-//! pages. [`history`] and [`usage`] measure the broker and its topics, and [`writes`] runs the console's writes.
+//! pages. [`history`] and [`usage`] measure the broker and its topics, [`metadata`] describes the cluster, and
+//! [`writes`] runs the console's writes.
 
 pub mod answer_cache;
 pub mod excerpts;
 pub mod history;
+pub mod metadata;
 pub(crate) mod overview;
 pub mod usage;
 pub mod writes;
@@ -47,7 +49,6 @@ pub struct Inspection {
     view: Arc<NodeView>,
     shards: Shards,
     clock: Clock,
-    reserve_bytes: u64,
     forwarder: Arc<Forwarder>,
     partitions: Arc<Partitions>,
     transactions: Arc<TransactionCoordinators>,
@@ -90,7 +91,6 @@ impl Inspection {
             view: Arc::clone(&node.view),
             shards: node.shards.clone(),
             clock: node.clock,
-            reserve_bytes: node.reserve_bytes,
             forwarder: Arc::clone(forwarder),
             partitions: Arc::clone(partitions),
             transactions: Arc::clone(transactions),

@@ -6,7 +6,7 @@
 //! | purpose | modules |
 //! | --- | --- |
 //! | Calls | [`operations`], [`table`], `dispatch`, [`permissions`], [`api_errors`], `released` |
-//! | Monitoring | [`health`], [`inspection`], [`metrics`] |
+//! | Monitoring | [`findings`], [`health`], [`inspection`], [`metrics`] |
 //! | Checks before data is deleted | `copy_checks`, `disk_loss_check`, `recovery_checks`, `clock_trust` |
 //! | Moving data | `backups`, `topic_restores`, `balancer`, [`links`] |
 #![forbid(unsafe_code)]
@@ -19,6 +19,7 @@ mod copy_checks;
 mod disk_loss_check;
 mod dispatch;
 mod error;
+pub mod findings;
 pub mod health;
 pub mod inspection;
 mod limits;

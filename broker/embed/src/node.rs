@@ -10,6 +10,7 @@ pub(crate) use runtime::NodeRuntime;
 use crate::context::NodeContext;
 use crate::limits::MACHINES_DROP_TIMEOUT;
 use raftline_admin::Admin;
+use raftline_admin::findings::{self, Finding};
 use raftline_admin::metrics::exposition::ExpositionFormat;
 use raftline_broker::config::Config;
 use raftline_broker::security::TlsMode;
@@ -44,7 +45,8 @@ pub struct Health {
     /// Whether the node runs, has contact with the controller, and has caught up since its start. A stopped replica
     /// does not change this, because the node forwards requests to the other replicas.
     pub is_ready: bool,
-    /// The reasons why the node is not ready, and why replicas are stopped.
+    /// The reasons why the node is not ready, and the problems that `raftline cluster health --broker` reports, such as
+    /// a stopped replica or a full disk.
     pub problems: Vec<String>,
     /// Conditions that need an operator but do not prevent service, such as a failed snapshot.
     pub warnings: Vec<String>,
@@ -147,23 +149,18 @@ impl Node {
     /// Returns this node's condition, without contacting another node.
     #[must_use]
     pub fn health(&self) -> Health {
-        let broker = &self.context.broker;
-        let mut problems = self.context.admin.health.not_ready();
-        if broker.stop.is_cancelled() {
+        let health = &self.context.admin.health;
+        let mut problems = health.not_ready();
+        if self.context.broker.stop.is_cancelled() {
             problems.push("the node has stopped: `Node::stopped` returns the cause".to_owned());
         }
 
         let is_ready = problems.is_empty();
-        problems.extend(self.context.admin.health.machine_messages());
+        let found = findings::of_broker(&health.quick_status());
+        let message = |finding: &Finding| flags::with_builder_calls(&finding.message);
+        problems.extend(found.problems.iter().map(message));
 
-        let mut warnings: Vec<String> = [
-            self.context.admin.health.warnings(),
-            self.context.admin.health.bucket_messages(),
-        ]
-        .iter()
-        .flatten()
-        .map(|warning| flags::with_builder_calls(warning))
-        .collect();
+        let mut warnings: Vec<String> = found.warnings.iter().map(message).collect();
         warnings.extend(self.single_replica_warnings());
 
         Health {

@@ -1,6 +1,8 @@
 //! The descriptions of brokers, topics and partitions.
 
 use crate::error::Refusal;
+use crate::wire::Convert;
+use raftline_proto::api;
 use std::collections::BTreeMap;
 
 received! {
@@ -33,6 +35,25 @@ received! {
         configs: BTreeMap<String, String>,
     }
 
+    /// A topic with all its configs, including those that have their default value.
+    TopicDescription = DescribeTopicReply {
+        topic: Option<TopicInfo>,
+        configs: Vec<ConfigEntry>,
+        /// The cluster link that copies the topic. While it is set, the topic is read-only.
+        link: Option<String>,
+    }
+
+    /// One of a topic's configs, under Kafka's name.
+    ConfigEntry = ConfigEntry {
+        name: String,
+        value: String,
+        default_value: String,
+        is_default: bool,
+        documentation: String,
+    }
+}
+
+exchanged! {
     /// A partition's replicas, leader and reassignment state.
     PartitionInfo = PartitionInfo {
         partition: u32,
@@ -66,25 +87,6 @@ received! {
         awaited: Vec<u32>,
     }
 
-    /// A topic with all its configs, including those that have their default value.
-    TopicDescription = DescribeTopicReply {
-        topic: Option<TopicInfo>,
-        configs: Vec<ConfigEntry>,
-        /// The cluster link that copies the topic. While it is set, the topic is read-only.
-        link: Option<String>,
-    }
-
-    /// One of a topic's configs, under Kafka's name.
-    ConfigEntry = ConfigEntry {
-        name: String,
-        value: String,
-        default_value: String,
-        is_default: bool,
-        documentation: String,
-    }
-}
-
-exchanged! {
     /// A broker's registration and liveness.
     BrokerInfo = BrokerInfo {
         node: u32,
@@ -124,5 +126,26 @@ exchanged! {
         /// The partition's count of replica changes (`PartitionInfo::change`). The request is rejected if the count has
         /// changed since.
         change: u64,
+    }
+}
+
+impl ClusterMetadata {
+    /// Converts the brokers and partitions back to a message, for the CLI's health check.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn to_message(&self) -> api::MetadataReply {
+        let topics = self.topics.iter().map(|topic| api::TopicInfo {
+            name: topic.name.clone(),
+            partitions: topic.partitions.clone().convert(),
+            ..api::TopicInfo::default()
+        });
+
+        api::MetadataReply {
+            cluster_id: self.cluster_id.clone(),
+            brokers: self.brokers.clone().convert(),
+            topics: topics.collect(),
+            coordinator_node: self.coordinator_node,
+            ..api::MetadataReply::default()
+        }
     }
 }

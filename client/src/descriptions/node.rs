@@ -1,6 +1,9 @@
 //! The status, health and diagnostics that a broker reports about itself.
 
-received! {
+use crate::wire::Convert;
+use raftline_proto::api;
+
+exchanged! {
     /// A broker's process, disk, replicas and peers.
     NodeStatus = NodeStatusReply {
         node: u32,
@@ -217,6 +220,23 @@ received! {
         bytes_per_second: u64,
     }
 
+    /// The state of the connection to another broker.
+    PeerStatus = PeerStatus {
+        node: u32,
+        /// The peer's host:port.
+        address: String,
+        /// Whether this broker is connected to the peer.
+        connected: bool,
+        /// Whether the peer's heartbeats arrive.
+        alive: bool,
+        /// Why the last connection was refused or broke.
+        last_error: String,
+        /// The peer's last report of stalled threads, a full or slow disk, and a wrong clock.
+        condition: Option<Condition>,
+    }
+}
+
+received! {
     /// A broker's configuration and recent log lines.
     Diagnostics = ReadDiagnosticsReply {
         /// The output of `raftlined --print-config`, without secrets.
@@ -285,19 +305,31 @@ received! {
         /// running a second after the response.
         up_to_us: Option<u64>,
     }
+}
 
-    /// The state of the connection to another broker.
-    PeerStatus = PeerStatus {
-        node: u32,
-        /// The peer's host:port.
-        address: String,
-        /// Whether this broker is connected to the peer.
-        connected: bool,
-        /// Whether the peer's heartbeats arrive.
-        alive: bool,
-        /// Why the last connection was refused or broke.
-        last_error: String,
-        /// The peer's last report of stalled threads, a full or slow disk, and a wrong clock.
-        condition: Option<Condition>,
+impl NodeStatus {
+    /// Converts the status back to a message, for the CLI's health check.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn to_message(&self) -> api::NodeStatusReply {
+        self.clone().convert()
+    }
+}
+
+impl ReplicaStatus {
+    #[doc(hidden)]
+    #[must_use]
+    pub fn to_message(&self) -> api::ReplicaStatus {
+        self.clone().convert()
+    }
+}
+
+impl Convert<api::OpenTransaction> for super::OpenTransaction {
+    fn convert(self) -> api::OpenTransaction {
+        api::OpenTransaction {
+            producer_id: self.producer_id,
+            first_offset: self.first_offset,
+            age_ms: self.age_ms,
+        }
     }
 }

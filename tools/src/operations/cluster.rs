@@ -5,7 +5,6 @@ pub mod backlog;
 mod balancer;
 mod broker_health;
 mod diagnostics;
-pub mod finding;
 pub mod health;
 mod health_command;
 mod membership;
@@ -17,12 +16,15 @@ mod restore;
 mod scale;
 pub mod upgrade;
 
+pub use raftline_admin::findings as finding;
+
 use crate::support::failure::{Code, require};
 use crate::support::global_options::GlobalOptions;
 use crate::support::output::{self, OutputFormat, print, print_json, table};
 use crate::support::{time, timeouts};
 use clap::Subcommand;
 use health::Health;
+use raftline_admin::findings::{ClusterState, NOT_FORMED, NoStatus, wording};
 use raftline_client::descriptions::{ClusterMetadata, Dropped, NodeStatus, ReplicaStatus};
 use raftline_client::{Admin, AdminError, Removal};
 use raftline_proto::ids::NodeId;
@@ -46,9 +48,6 @@ pub fn ensure_formed(metadata: &ClusterMetadata) -> anyhow::Result<()> {
     );
     Ok(())
 }
-
-/// The error message for a cluster whose brokers have not yet elected their first controller.
-pub const NOT_FORMED: &str = "the cluster has not formed yet: start a majority of the brokers";
 
 /// The subcommands of `raftline cluster`.
 #[derive(Clone, Debug, Subcommand)]
@@ -166,32 +165,20 @@ pub struct ClusterSnapshot {
 }
 
 impl ClusterSnapshot {
-    /// Returns the brokers that have been chosen as voters of the metadata group, in ascending order. Some may not be
-    /// voting yet.
-    fn voters_wanted(&self) -> Vec<u32> {
-        self.metadata
-            .brokers
-            .iter()
-            .filter(|broker| broker.voter)
-            .map(|broker| broker.node)
-            .collect()
-    }
+    /// Converts the snapshot to the input of the health check.
+    fn state(&self) -> ClusterState {
+        let nodes = self.nodes.iter().map(|(node, status)| {
+            let status = match status {
+                Ok(status) => Ok(status.to_message()),
+                Err(AdminError::NodeSilent { reason, .. }) => Err(NoStatus::Silent(reason.clone())),
+                Err(error) => Err(NoStatus::NoAddress(error.to_string())),
+            };
+            (*node, status)
+        });
 
-    /// Returns the brokers that currently vote in the metadata group, as reported by the online replica with the
-    /// highest commit index. While a change of voters is uncommitted, returns the voters from before that change.
-    fn voters(&self) -> Vec<u32> {
-        let replicas = self
-            .nodes
-            .values()
-            .flatten()
-            .flat_map(|status| &status.replicas);
-        let open =
-            replicas.filter(|it| it.group == 0 && it.failure.is_empty() && !it.voters.is_empty());
-
-        match open.max_by_key(|replica| replica.commit_index) {
-            Some(replica) if replica.voters_before.is_empty() => replica.voters.clone(),
-            Some(replica) => replica.voters_before.clone(),
-            None => self.voters_wanted(),
+        ClusterState {
+            metadata: self.metadata.to_message(),
+            nodes: nodes.collect(),
         }
     }
 }
@@ -347,11 +334,7 @@ async fn snapshot_metadata(common: &GlobalOptions) -> anyhow::Result<()> {
 /// Returns the name under which a replica is shown: `topic/partition`, a label for the metadata log, or else its Raft
 /// group id.
 pub fn group_name(replica: &ReplicaStatus) -> String {
-    match (replica.group, replica.topic.as_str()) {
-        (0, _) => "the metadata log".into(),
-        (group, "") => format!("Raft group {group}"),
-        (_, topic) => format!("{topic}/{}", replica.partition),
-    }
+    wording::group_name(replica.group, &replica.topic, replica.partition)
 }
 
 fn leader_count(status: &NodeStatus) -> usize {
@@ -371,7 +354,7 @@ fn replica_count(status: &NodeStatus) -> usize {
 }
 
 fn nodes_json(sight: &ClusterSnapshot) -> Value {
-    let voters = sight.voters();
+    let voters = sight.state().voters();
     let nodes = sight.metadata.brokers.iter().map(|broker| {
         let status = &sight.nodes[&broker.node];
         let answer = status.as_ref().ok();
@@ -412,7 +395,7 @@ fn dropped_json(dropped: &Dropped) -> Value {
 
 fn nodes_text(sight: &ClusterSnapshot) -> String {
     let brokers = &sight.metadata.brokers;
-    let voters = sight.voters();
+    let voters = sight.state().voters();
     let all_vote = brokers.iter().all(|broker| voters.contains(&broker.node));
     let are_alike = brokers
         .windows(2)

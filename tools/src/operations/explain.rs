@@ -147,7 +147,7 @@ fn of_cluster(sight: &ClusterSnapshot) -> Explanation {
 
 fn unhealthy(sight: &ClusterSnapshot) -> Explanation {
     let Health { problems, warnings } = Health::of(sight);
-    let problems = crate::operations::cluster::finding::messages(&problems);
+    let problems = raftline_admin::findings::messages(&problems);
     let all: Vec<_> = sight
         .metadata
         .topics

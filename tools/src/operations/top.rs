@@ -5,6 +5,8 @@ mod screen;
 mod tables;
 mod view;
 
+use crate::operations::cluster::health::Health;
+use crate::operations::cluster::take_snapshot;
 use crate::support::global_options::GlobalOptions;
 use crate::support::output::{self, OutputFormat};
 use crate::support::scrapes::{Scrapes, scrape_all};
@@ -19,7 +21,11 @@ use std::io::{self, IsTerminal as _};
 use std::time::Duration;
 use tables::{SORT_KEYS, TopSnapshot};
 use tokio::sync::watch;
+use tokio::time::Instant;
 use view::{GROUPS, TopView};
+
+/// How long a refresh waits for the metadata and the brokers' statuses.
+const STATUS_WAIT: Duration = Duration::from_secs(5);
 
 /// The options of `raftline top`. In a pipe or with JSON output, it prints one interval and exits.
 #[derive(Debug, Args)]
@@ -95,9 +101,11 @@ pub async fn run(common: &GlobalOptions, args: TopArgs) -> anyhow::Result<()> {
 }
 
 async fn refresh(admin: &Admin, readings: &mut Scrapes) -> anyhow::Result<TopSnapshot> {
-    let cluster = admin.overview(Vec::new()).await?;
-    let before = std::mem::replace(readings, scrape_all(admin, &cluster).await?);
-    Ok(TopSnapshot::of(cluster, &before, readings))
+    let sight = take_snapshot(admin, Instant::now() + STATUS_WAIT).await?;
+    let health = Health::of(&sight);
+
+    let before = std::mem::replace(readings, scrape_all(admin, &sight.metadata).await?);
+    Ok(TopSnapshot::of(sight.metadata, health, &before, readings))
 }
 
 /// Refreshes the offsets of the group whose detail view is open, until the screen closes.
@@ -133,6 +141,10 @@ fn print_once(
         let cells: Vec<_> = rows.iter().map(|row| table.cells(row)).collect();
         text += &format!("\n{}", output::table(&table.headings(), &cells));
         document[table.title] = rows.iter().map(|row| table.document(row)).collect();
+    }
+
+    if snapshot.health != Health::default() {
+        text += &format!("\n{}", snapshot.health.clone().report().text);
     }
     common.print(&text, &document)
 }

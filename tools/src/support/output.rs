@@ -1,5 +1,7 @@
 //! Output helpers: JSON documents, text that is safe for a terminal, tables, and number formats.
 
+pub use raftline_admin::findings::wording::{brokers, bytes, nodes, printable};
+
 use crate::support::escape;
 use comfy_table::{CellAlignment, ContentArrangement, Table, presets};
 use serde::Serialize;
@@ -55,11 +57,6 @@ pub fn table(headings: &[&str], rows: &[Vec<String>]) -> String {
         headings,
         &rows,
     )
-}
-
-/// Replaces control characters, including line breaks, with `?`. Use it for names that clients choose.
-pub fn printable(text: &str) -> String {
-    text.replace(escape::is_unsafe, "?")
 }
 
 /// Fits a table to `width`. Only the last column is wrapped, and it may move below the others. The other columns hold
@@ -170,11 +167,6 @@ fn wrapped(text: &str, width: usize) -> Vec<String> {
         .collect()
 }
 
-/// Formats a size with a suitable binary unit.
-pub fn bytes(bytes: u64) -> String {
-    bytesize::ByteSize(bytes).to_string()
-}
-
 /// Formats a count with thousands separators.
 pub fn count(count: u64) -> String {
     let digits = count.to_string();
@@ -193,27 +185,6 @@ pub(crate) fn counted(number: impl TryInto<u64>, noun: &str) -> String {
     match number.try_into().unwrap_or(u64::MAX) {
         1 => format!("1 {noun}"),
         number => format!("{} {noun}s", count(number)),
-    }
-}
-
-/// Formats node ids as a comma-separated list, or a dash if there are none.
-pub fn nodes(nodes: &[u32]) -> String {
-    if nodes.is_empty() {
-        return "-".into();
-    }
-    nodes
-        .iter()
-        .map(u32::to_string)
-        .collect::<Vec<_>>()
-        .join(",")
-}
-
-/// Names brokers in a sentence, such as `broker 1` or `brokers 1, 2 and 3`.
-pub fn brokers(ids: &[u32]) -> String {
-    match ids {
-        [] => "no broker".to_owned(),
-        [one] => format!("broker {one}"),
-        [some @ .., last] => format!("brokers {} and {last}", nodes(some).replace(',', ", ")),
     }
 }
 

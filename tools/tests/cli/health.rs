@@ -1,8 +1,8 @@
 //! Tests `cluster health` and the brokers' diagnostic logs on three brokers. Each problem must be reported once, and
 //! must name its topic and partition.
 
-use crate::common::error_message;
 use crate::common::three::ThreeBrokers;
+use crate::common::{console_request, error_message};
 use crate::wording::assert_wording;
 use raftline_tests::event;
 use raftline_wait::eventually;
@@ -75,6 +75,33 @@ fn broker_failure_logs_a_few_lines_and_health_reports_its_effects() {
         "of each peer once: {}",
         three.log(3)
     );
+}
+
+#[test]
+fn the_cli_the_console_and_top_show_the_same_findings() {
+    let mut three = ThreeBrokers::unstarted();
+    for node in [1, 2] {
+        three.start_one(node, &["--kafka=127.0.0.1:0", "--http=127.0.0.1:0"]);
+    }
+    three.start_one(3, &[]);
+    three.until_healthy();
+
+    let warning = "there is no Kafka listener on broker 3,";
+    eventually("the console to agree with the CLI", || {
+        let (_, cli) = three.run(&["cluster", "health"]);
+        let console = console_request(&three.data_dir(1), "GET", "overview", "");
+        let fields = ["healthy", "problems", "warnings"];
+        let agree = fields.iter().all(|field| cli[field] == console[field]);
+
+        if agree && cli["warnings"].to_string().contains(warning) {
+            Ok(())
+        } else {
+            Err((cli, console))
+        }
+    });
+
+    let top = three.text(&["top", "--interval", "1"]);
+    assert!(top.contains(warning), "{top}");
 }
 
 #[test]

@@ -1,25 +1,40 @@
 //! The console's overview of all brokers. It is computed on demand and shared by all viewers.
 
-use super::Inspection;
 use super::answer_cache::RecentAnswers;
-use crate::limits::VERDICT_AGE_MAX;
+use super::{Inspection, metadata};
+use crate::findings::{self, ClusterState, Findings, NoStatus, messages};
+use crate::limits::{SHARED_AGE_MAX, VERDICT_AGE_MAX};
+use crate::operations::cluster::NodeStatus;
+use crate::table::{self, Operation as _};
+use crate::{Admin, OperationError};
 use futures_util::FutureExt as _;
-use raftline_engine::view::TROUBLE_KEPT;
-use raftline_proto::ids::{GroupId, NodeId};
+use futures_util::future::{BoxFuture, join, join_all};
+use raftline_proto::api::{MetadataReply, NodeStatusReply, NodeStatusRequest};
+use raftline_proto::ids::NodeId;
 use raftline_proto::time::Monotonic;
+use raftline_services::broker::Broker;
 use raftline_services::broker_liveness::PARTITIONS_AT_ONCE;
-use raftline_services::host;
-use raftline_services::inquiry::InquiryError;
 use raftline_services::inquiry::documents::{BrokerOverview, BrokerReport, ClusterOverview};
-use raftline_services::inquiry::{Inquiry, json_text};
-use raftline_shard::controller::broker_configs::{is_cordoned, leader_priority};
+use raftline_services::inquiry::{Inquiry, InquiryError, json_text};
+use raftline_services::request::RequestContext;
 use raftline_shard::image::TopicImage;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
+
+/// The time by which each partition extends the use of one overview, because every broker describes all its replicas.
+const AGE_PER_PARTITION: Duration = Duration::from_micros(200);
+
+/// How long the overview waits for a broker's status.
+const STATUS_WAIT: Duration = Duration::from_secs(5);
+
+type Statuses = BTreeMap<u32, Result<NodeStatusReply, NoStatus>>;
+type Reports = BTreeMap<NodeId, Result<BrokerReport, InquiryError>>;
 
 #[derive(Default)]
 pub(crate) struct OverviewCache {
-    last: RecentAnswers<(), String>,
+    /// The overview for each set of live peers, so that a broker's failure shows at once.
+    last: RecentAnswers<BTreeSet<NodeId>, String>,
     verdict: parking_lot::Mutex<StopVerdict>,
 }
 
@@ -31,26 +46,83 @@ struct StopVerdict {
     is_being_renewed: bool,
 }
 
-/// The number of partitions that are leaderless, under-replicated, and led by each broker.
+/// The number of partitions that are leaderless or under-replicated.
 #[derive(Default)]
 pub struct PartitionCounts {
     pub leaderless: usize,
     pub under_replicated: usize,
-    led: BTreeMap<NodeId, usize>,
+}
+
+impl Admin {
+    /// Returns the overview as JSON. All viewers share it for about a second, or longer in a cluster with many
+    /// partitions. The caller checks that the client may describe the cluster.
+    pub fn overview<'a>(&'a self, client: &'a Arc<RequestContext>) -> BoxFuture<'a, String> {
+        Box::pin(async move {
+            let view = &self.broker.view;
+            let partitions = u32::try_from(view.image().topics.partition_count());
+            let age_max = SHARED_AGE_MAX + AGE_PER_PARTITION * partitions.unwrap_or(u32::MAX);
+
+            let now = self.broker.clock.monotonic();
+            let build = Box::pin(self.build_overview(client));
+            let cache = &self.inspection.survey.last;
+            Arc::unwrap_or_clone(cache.get_within(age_max, now, view.alive(), build).await)
+        })
+    }
+
+    async fn build_overview(&self, client: &Arc<RequestContext>) -> String {
+        let broker = Arc::clone(&self.broker);
+        let nodes: Vec<NodeId> = broker.view.image().brokers.keys().copied().collect();
+
+        let mut requests = Vec::new();
+        for node in &nodes {
+            requests.push(self.status_of(*node, client));
+        }
+
+        let reports = broker
+            .forwarder
+            .inquire_all::<BrokerReport>(nodes.clone(), &Inquiry::Broker);
+        let (reports, answers) = join(reports, join_all(requests)).await;
+
+        let mut statuses = Statuses::new();
+        for (node, answer) in nodes.into_iter().zip(answers) {
+            let status = answer.map_err(|error| missing_status(&error, &reports[&node]));
+            statuses.insert(node.0, status);
+        }
+
+        // Checking every partition would delay the requests on a network thread.
+        let check = move || json_text(&overview(&broker, statuses, reports));
+        match tokio::task::spawn_blocking(check).await {
+            Ok(overview) => overview,
+            Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+            // The runtime is shutting down, and will drop this task too.
+            Err(_) => std::future::pending().await,
+        }
+    }
+
+    async fn status_of(
+        &self,
+        node: NodeId,
+        client: &Arc<RequestContext>,
+    ) -> Result<NodeStatusReply, OperationError> {
+        let silent = |cause: &str| OperationError::Unavailable(cause.to_owned());
+        let request = NodeStatus(NodeStatusRequest {
+            groups: Vec::new(),
+            without_safe_to_stop: true,
+        });
+
+        let answer = self.run_on(node, client, request.row(), request.encode());
+        match tokio::time::timeout(STATUS_WAIT, answer).await {
+            Ok(Ok(reply)) => table::decode(reply.message),
+            _ if !self.broker.liveness.snapshot().is_up(node) => {
+                Err(silent("it sends no heartbeats"))
+            }
+            Ok(Err(error)) => Err(error),
+            Err(_) => Err(silent("timed out")),
+        }
+    }
 }
 
 impl Inspection {
-    /// Returns the overview as JSON, less than a second old.
-    pub async fn overview(self: &Arc<Self>) -> String {
-        let survey = Box::pin(async { json_text(&self.build_overview().await) });
-        Arc::unwrap_or_clone(
-            self.survey
-                .last
-                .get(self.clock.monotonic(), (), survey)
-                .await,
-        )
-    }
-
     /// Counts leaderless and under-replicated partitions, and yields to other tasks after every few hundred partitions.
     /// `seen` carries the number of visited partitions from one call to the next, so that many short calls also yield.
     pub async fn count_partitions(
@@ -65,9 +137,7 @@ impl Inspection {
                 let (leader, in_sync) = self.liveness.leader_and_in_sync(&outlook, record);
                 counts.under_replicated +=
                     usize::from(in_sync.len() < record.replicas.len() + record.awaited().count());
-                *leader.map_or(&mut counts.leaderless, |leader| {
-                    counts.led.entry(leader).or_default()
-                }) += 1;
+                counts.leaderless += usize::from(leader.is_none());
                 *seen += 1;
 
                 if seen.is_multiple_of(PARTITIONS_AT_ONCE) {
@@ -79,159 +149,25 @@ impl Inspection {
         counts
     }
 
-    async fn build_overview(self: &Arc<Self>) -> ClusterOverview {
-        let image = self.view.image();
-        let nodes: Vec<NodeId> = image.brokers.keys().copied().collect();
-        let reports = self
-            .forwarder
-            .inquire_all::<BrokerReport>(nodes, &Inquiry::Broker)
-            .await;
-        let counts = self
-            .count_partitions(&image.topics.iter().collect::<Vec<_>>(), &mut 0)
-            .await;
-        let outlook = self.liveness.snapshot();
-        let mut brokers = Vec::new();
-        let mut warnings = Vec::new();
-        let mut problems = if reports.is_empty() {
-            self.health.not_ready()
-        } else {
-            Vec::new()
-        };
-
-        for (node, report) in reports {
-            match &report {
-                _ if !outlook.is_up(node) => problems.insert(0, format!("broker {node} is down")),
-                Err(InquiryError::Unsupported) => warnings.push(format!(
-                    "the status of broker {node} cannot be shown, because it runs a different version of \
-                     Raftline than the broker that serves this page. This is normal during an upgrade"
-                )),
-                Err(why) => {
-                    warnings.push(format!(
-                        "broker {node} sends heartbeats, but did not report its status: {why}. If this \
-                         persists, check that broker's log and load"
-                    ));
-                }
-                Ok(report) => {
-                    let named = |line: &String| format!("broker {node}: {line}");
-                    problems.extend(report.problems.iter().map(named));
-                    warnings.extend(report.warnings.iter().map(named));
-                }
-            }
-
-            brokers.push(BrokerOverview {
-                node: node.0,
-                address: image.brokers[&node].grpc_address.clone(),
-                up: outlook.is_up(node),
-                report: report.ok(),
-                leads: counts.led.get(&node).copied().unwrap_or(0),
-                replicas: image.topics.replicas_on(node),
-                kafka: image.brokers[&node].kafka.clone(),
-                rack: image.rack(node).map(str::to_owned),
-                cordoned: is_cordoned(&image, node),
-                leader_priority: leader_priority(&image, node),
-            });
-        }
-
-        let partitions = image.topics.partition_count();
-        for (count, what) in [
-            (counts.leaderless, "have no leader"),
-            (counts.under_replicated, "have an out-of-sync replica"),
-        ] {
-            problems
-                .extend((count > 0).then(|| format!("{count} of {partitions} partitions {what}")));
-        }
-
-        let sentence = match problems.len() {
-            0 => "Healthy: every broker is up, and every partition has a leader and all its replicas."
-                .to_owned(),
-            count => format!("Not healthy: {}.", problems[..count.min(2)].join("; ")),
-        };
-        let coordinator = self
-            .view
-            .leader(GroupId::COORDINATOR)
-            .and_then(|known| known.leader)
-            .map(NodeId::get);
-
-        ClusterOverview {
-            healthy: problems.is_empty(),
-            sentence,
-            problems,
-            warnings,
-            brokers,
-            coordinator,
-            topics: image.topics.len(),
-            partitions,
-        }
-    }
-
+    /// Summarises this broker. The consoles of older releases judge the cluster from these summaries alone.
     pub(super) fn own_report(self: &Arc<Self>) -> BrokerReport {
-        let now = self.clock.monotonic();
-        let disk = host::disk(self.identity.directory());
-        let troubles = [
-            (
-                disk.free_bytes < self.reserve_bytes + self.reserve_bytes / 2,
-                "its disk is nearly full, so it rejects new records or will soon do so",
-            ),
-            (
-                self.view.condition(self.identity.node()).slow,
-                "its disk is slow: fsync has taken longer than normal for several seconds. Check the disk's \
-                 load and health",
-            ),
-            (
-                !self.view.closed().is_empty(),
-                "some of its replicas are offline after a storage error. Run `raftline cluster health` to \
-                 list them, and check the disk",
-            ),
-            (
-                self.view.is_clock_doubted(),
-                "its clock jumped or differs from the other brokers' clocks, so time-based retention is \
-                 paused. Correct the clock, and if retention stays paused, run `raftline cluster \
-                 trust-clock`",
-            ),
-            (
-                self.view.alarms().count > 0,
-                "it detected a bug or corrupt data. Look for errors in its log, and report them with \
-                 `raftline debug bundle`",
-            ),
-            (
-                self.view.was_short_of_descriptors(now, TROUBLE_KEPT),
-                "it ran out of file descriptors",
-            ),
-            (
-                self.health.has_refused_connections(),
-                "it refused connections because it reached its connection limit (--max-connections)",
-            ),
-        ];
+        let status = self.health.quick_status();
+        let mut found = findings::of_broker(&status);
+        found.warnings.extend(findings::of_balancer(&status));
 
         let mut problems = self.health.not_ready();
-        problems.extend(self.health.machine_messages());
-        problems.extend(
-            troubles
-                .into_iter()
-                .filter(|(is_so, _)| *is_so)
-                .map(|(_, what)| what.to_owned()),
-        );
-
-        let mut warnings = self.health.warnings();
-        warnings.extend(self.health.link_messages());
-        warnings.extend(self.health.bucket_messages());
-        warnings.extend(self.health.balancer_messages());
-        warnings.extend(
-            self.view
-                .slow_sync(now, TROUBLE_KEPT)
-                .map(|_| "an fsync in the last minute took over a second".to_owned()),
-        );
+        problems.extend(messages(&found.problems));
 
         let [_, received_bytes, _, sent_bytes] = self.partitions.traffic.total();
         BrokerReport {
-            version: env!("CARGO_PKG_VERSION").to_owned(),
-            uptime_ms: now.0 / 1000,
-            disk_free_bytes: disk.free_bytes,
+            version: status.version,
+            uptime_ms: status.uptime_ms,
+            disk_free_bytes: status.disk_free_bytes,
             received_bytes,
             sent_bytes,
             problems,
-            warnings,
-            not_safe_to_stop: self.stop_verdict(now),
+            warnings: messages(&found.warnings),
+            not_safe_to_stop: self.stop_verdict(self.clock.monotonic()),
         }
     }
 
@@ -266,4 +202,88 @@ impl Inspection {
 
         found.map(|(reasons, ..)| reasons)
     }
+}
+
+/// Explains a failed status request. A broker of an older release is judged by its report instead.
+fn missing_status(error: &OperationError, report: &Result<BrokerReport, InquiryError>) -> NoStatus {
+    match (error, report) {
+        (OperationError::Disabled(_), Ok(report)) => NoStatus::OlderRelease {
+            problems: report.problems.clone(),
+            warnings: report.warnings.clone(),
+        },
+        (OperationError::Disabled(_), Err(cause)) => NoStatus::OlderRelease {
+            problems: Vec::new(),
+            warnings: vec![format!(
+                "its status cannot be shown, which is normal during an upgrade. Cause: {cause}"
+            )],
+        },
+        _ => NoStatus::Silent(error.to_string()),
+    }
+}
+
+fn overview(broker: &Broker, nodes: Statuses, mut reports: Reports) -> ClusterOverview {
+    let metadata = describe_cluster(broker);
+    let state = ClusterState { metadata, nodes };
+    let Findings { problems, warnings } = findings::of_cluster(&state);
+
+    // The page lists the problems after the first two below the sentence.
+    let problems = messages(&problems);
+    let sentence = match problems.len() {
+        0 => "Healthy: every broker is up, and every partition has a leader and all its replicas."
+            .to_owned(),
+        count => format!("Not healthy: {}.", problems[..count.min(2)].join("; ")),
+    };
+
+    let mut led: BTreeMap<Option<u32>, usize> = BTreeMap::new();
+    for partition in state.metadata.topics.iter().flat_map(|it| &it.partitions) {
+        *led.entry(partition.leader_node).or_default() += 1;
+    }
+
+    let image = broker.view.image();
+    let mut brokers = Vec::new();
+    for info in state.metadata.brokers {
+        brokers.push(BrokerOverview {
+            node: info.node,
+            address: info.grpc_address,
+            up: info.alive,
+            report: reports.remove(&NodeId(info.node)).and_then(Result::ok),
+            leads: led.get(&Some(info.node)).copied().unwrap_or(0),
+            replicas: image.topics.replicas_on(NodeId(info.node)),
+            kafka: info.kafka_listeners,
+            rack: info.rack,
+            cordoned: info.cordoned,
+            leader_priority: info.leader_priority.unwrap_or_default(),
+        });
+    }
+
+    ClusterOverview {
+        healthy: problems.is_empty(),
+        sentence,
+        problems,
+        warnings: messages(&warnings),
+        brokers,
+        coordinator: state.metadata.coordinator_node,
+        topics: state.metadata.topics.len(),
+        partitions: led.values().sum(),
+    }
+}
+
+/// Describes all topics as the CLI sees them: sorted by name, and without the leaders that are down.
+fn describe_cluster(broker: &Broker) -> MetadataReply {
+    let liveness = broker.liveness.snapshot();
+    let image = broker.view.image();
+    let mut topics = Vec::new();
+
+    for topic in image.topics.iter() {
+        let mut info = metadata::topic(broker, topic);
+        for partition in &mut info.partitions {
+            partition
+                .leader_node
+                .take_if(|node| !liveness.is_up(NodeId(*node)));
+        }
+        topics.push(info);
+    }
+
+    topics.sort_by(|left, right| left.name.cmp(&right.name));
+    metadata::cluster(broker, topics)
 }

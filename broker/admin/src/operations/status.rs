@@ -1,9 +1,8 @@
 //! NodeStatus, which describes this broker and its replicas, and leadership transfers.
 
-use crate::Admin;
 use crate::OperationError;
 use crate::api_errors::{self as errors, PartitionName, find_group};
-use crate::health::{MachineProblem, TROUBLE_KEPT};
+use crate::health::{Health, MachineProblem, TROUBLE_KEPT};
 use crate::limits;
 use crate::table::Call;
 use raftline_proto::api::OpenTransaction;
@@ -24,8 +23,14 @@ use raftline_shard::image::MetadataImage;
 use raftline_shard::limits::FEATURE_LEVEL_MAX;
 use raftline_shard::types;
 use raftline_shard::types::ReplicaDescription;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
+
+/// The topic and partition of Raft groups. The metadata group has an empty topic name.
+type GroupNames<'a> = BTreeMap<GroupId, (&'a str, u32)>;
+
+/// The most replicas that [`Health::quick_status`] describes.
+const FAILED_REPLICAS_MAX: usize = 100;
 
 /// Describes this broker and its replicas of the requested Raft groups, or all its replicas if the request names no
 /// group.
@@ -34,8 +39,7 @@ pub(crate) async fn node_status(
     request: NodeStatusRequest,
 ) -> Result<NodeStatusReply, OperationError> {
     let image = broker.view.image();
-    let own = broker.identity.node();
-    let names = names(&image, own);
+    let names = names(&image, broker.identity.node());
     let mut groups: Vec<GroupId> = if request.groups.is_empty() {
         names.keys().copied().collect()
     } else {
@@ -48,25 +52,7 @@ pub(crate) async fn node_status(
     };
 
     groups.truncate(limits::STATUS_GROUPS_MAX);
-    let reports = groups
-        .iter()
-        .zip(broker.replicas.reports_with_sizes(&groups).await);
-    let mut problems = admin.health.machine_problems();
-    let mut loading = admin.health.loading_machines();
-    let replicas = reports
-        .filter_map(|(group, (report, log_bytes))| {
-            let mut status = replica(broker, *group, names.get(group)?, report);
-            status.log_bytes = log_bytes;
-            match problems.remove(group) {
-                Some(MachineProblem::CannotLoad(why)) => status.load_failure = why,
-                Some(MachineProblem::Stalled(time)) => {
-                    status.stalled_ms = time.as_millis().try_into().ok()
-                }
-                None => status.load_failure = loading.remove(group).unwrap_or_default(),
-            }
-            Some(status)
-        })
-        .collect();
+    let reports = broker.replicas.reports_with_sizes(&groups).await;
 
     let not_safe_to_stop = match request.without_safe_to_stop {
         true => vec![
@@ -76,6 +62,63 @@ pub(crate) async fn node_status(
         ],
         false => admin.health.not_safe_to_stop().await,
     };
+
+    let replicas = groups.into_iter().zip(reports).collect();
+    Ok(status(&admin.health, &names, replicas, not_safe_to_stop))
+}
+
+impl Health {
+    /// Describes this broker without waiting for a shard or a peer. The status lists only replicas that have failed or
+    /// serve no requests, and does not say whether the broker is safe to stop.
+    pub fn quick_status(&self) -> NodeStatusReply {
+        let view = &self.broker.view;
+        let mut groups: BTreeSet<GroupId> = view.closed().into_iter().collect();
+        groups.extend(self.machine_problems().into_keys());
+        groups.extend(self.loading_machines().into_keys());
+
+        // Naming the groups visits every partition, which a healthy broker avoids.
+        let image = view.image();
+        let mut group_names = GroupNames::new();
+        if !groups.is_empty() || view.alarms().count > 0 {
+            group_names = names(&image, self.broker.identity.node());
+        }
+
+        // The shards are not asked, so each replica is described like one whose shard is busy.
+        let groups = groups.into_iter().take(FAILED_REPLICAS_MAX);
+        let replicas = groups.map(|group| (group, (ReplicaReport::Busy, None)));
+        status(self, &group_names, replicas.collect(), Vec::new())
+    }
+}
+
+/// Builds this broker's status. Each of `reports` has a replica's state and the size of its log.
+fn status(
+    health: &Health,
+    names: &GroupNames<'_>,
+    reports: Vec<(GroupId, (ReplicaReport, Option<u64>))>,
+    not_safe_to_stop: Vec<String>,
+) -> NodeStatusReply {
+    let broker = &*health.broker;
+    let own = broker.identity.node();
+    let mut problems = health.machine_problems();
+    let mut loading = health.loading_machines();
+
+    let mut replicas = Vec::new();
+    for (group, (report, log_bytes)) in reports {
+        let Some(name) = names.get(&group) else {
+            continue;
+        };
+
+        let mut status = replica(broker, group, *name, report);
+        status.log_bytes = log_bytes;
+        match problems.remove(&group) {
+            Some(MachineProblem::CannotLoad(why)) => status.load_failure = why,
+            Some(MachineProblem::Stalled(time)) => {
+                status.stalled_ms = time.as_millis().try_into().ok()
+            }
+            None => status.load_failure = loading.remove(&group).unwrap_or_default(),
+        }
+        replicas.push(status);
+    }
 
     let alive = broker.view.alive();
     let peers = broker
@@ -97,7 +140,7 @@ pub(crate) async fn node_status(
     let slow_sync = broker.view.slow_sync(now, TROUBLE_KEPT).unwrap_or_default();
     let disk = host::disk(broker.identity.directory());
 
-    Ok(NodeStatusReply {
+    NodeStatusReply {
         node: own.0,
         incarnation: broker.identity.incarnation().to_string(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -113,13 +156,13 @@ pub(crate) async fn node_status(
         alarms: alarms
             .last
             .into_iter()
-            .map(|(group, text)| alarm(&names, group, text))
+            .map(|(group, text)| alarm(names, group, text))
             .collect(),
         descriptors_open,
         descriptors_max,
         slow_sync_ms: u64::try_from(slow_sync.as_millis()).unwrap_or(u64::MAX),
         descriptors_short: broker.view.was_short_of_descriptors(now, TROUBLE_KEPT),
-        feature_level: image.feature_level,
+        feature_level: broker.view.image().feature_level,
         feature_level_max: FEATURE_LEVEL_MAX,
         dropped: Some(Dropped {
             to_unknown_groups: broker.view.drops.to_unknown_groups(),
@@ -128,12 +171,12 @@ pub(crate) async fn node_status(
             damaged: broker.view.drops.damaged(),
         }),
         health: Some(NodeHealth {
-            not_live: admin.health.not_live(),
-            not_ready: admin.health.not_ready(),
-            warnings: admin.health.warnings(),
-            link_warnings: link_warnings(admin),
-            bucket_warnings: bucket_warnings(admin),
-            balancer_warnings: balancer_warnings(admin),
+            not_live: health.not_live(),
+            not_ready: health.not_ready(),
+            warnings: health.warnings(),
+            link_warnings: link_warnings(health),
+            bucket_warnings: bucket_warnings(health),
+            balancer_warnings: balancer_warnings(health),
             not_safe_to_stop,
         }),
         spent: Some(Spent {
@@ -143,13 +186,12 @@ pub(crate) async fn node_status(
             synced_files: broker.view.counts.synced_files.get(),
             appended_bytes: broker.view.counts.appended_bytes.get(),
         }),
-        connections_refused: admin.health.has_refused_connections(),
-    })
+        connections_refused: health.has_refused_connections(),
+    }
 }
 
-fn balancer_warnings(admin: &Admin) -> Vec<BalancerWarning> {
-    admin
-        .health
+fn balancer_warnings(health: &Health) -> Vec<BalancerWarning> {
+    health
         .balancer_warnings()
         .into_iter()
         .map(|warning| BalancerWarning {
@@ -160,9 +202,8 @@ fn balancer_warnings(admin: &Admin) -> Vec<BalancerWarning> {
         .collect()
 }
 
-fn bucket_warnings(admin: &Admin) -> Vec<BucketWarning> {
-    admin
-        .health
+fn bucket_warnings(health: &Health) -> Vec<BucketWarning> {
+    health
         .bucket_warnings()
         .into_iter()
         .map(|warning| BucketWarning {
@@ -173,9 +214,8 @@ fn bucket_warnings(admin: &Admin) -> Vec<BucketWarning> {
         .collect()
 }
 
-fn link_warnings(admin: &Admin) -> Vec<LinkWarning> {
-    admin
-        .health
+fn link_warnings(health: &Health) -> Vec<LinkWarning> {
+    health
         .link_warnings()
         .into_iter()
         .map(|warning| LinkWarning {
@@ -204,24 +244,23 @@ fn condition(condition: &types::Condition) -> Condition {
     }
 }
 
-fn alarm(names: &BTreeMap<GroupId, (String, u32)>, group: GroupId, text: String) -> AlarmStatus {
-    let (topic, partition) = names.get(&group).cloned().unwrap_or_default();
+fn alarm(names: &GroupNames<'_>, group: GroupId, text: String) -> AlarmStatus {
+    let (topic, partition) = names.get(&group).copied().unwrap_or_default();
     AlarmStatus {
         group: group.0,
-        topic,
+        topic: topic.to_owned(),
         partition,
         text,
     }
 }
 
-/// Maps every Raft group that has a replica on broker `own` to its topic and partition. The metadata group has an empty
-/// topic name.
-fn names(image: &MetadataImage, own: NodeId) -> BTreeMap<GroupId, (String, u32)> {
-    let mut names = BTreeMap::from([(GroupId::COORDINATOR, (String::new(), 0))]);
+/// Names every Raft group that has a replica on broker `own`.
+fn names(image: &MetadataImage, own: NodeId) -> GroupNames<'_> {
+    let mut names = BTreeMap::from([(GroupId::COORDINATOR, ("", 0))]);
     for topic in image.topics.iter() {
         for (partition, index) in topic.partitions.iter().zip(0..) {
             if partition.replicas.contains(&own) {
-                names.insert(partition.group, (topic.name.clone(), index));
+                names.insert(partition.group, (topic.name.as_str(), index));
             }
         }
     }
@@ -231,7 +270,7 @@ fn names(image: &MetadataImage, own: NodeId) -> BTreeMap<GroupId, (String, u32)>
 fn replica(
     broker: &Broker,
     group: GroupId,
-    (topic, partition): &(String, u32),
+    (topic, partition): (&str, u32),
     report: ReplicaReport,
 ) -> ReplicaStatus {
     let mut status = match report {
@@ -265,8 +304,8 @@ fn replica(
         status.last_leader_node = last_leader.map(NodeId::get);
     }
 
-    status.topic.clone_from(topic);
-    status.partition = *partition;
+    topic.clone_into(&mut status.topic);
+    status.partition = partition;
     status
 }
 

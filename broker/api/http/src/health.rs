@@ -7,8 +7,8 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::IntoResponse;
 use axum::routing::get;
-use raftline_admin::Admin;
 use raftline_admin::health::Health;
+use raftline_admin::{Admin, findings};
 use raftline_proto::access::{Operation, Resource};
 use raftline_services::admission::permissions::RequiredPermission;
 use raftline_services::request::Work::Describe;
@@ -88,12 +88,10 @@ fn health_response(
             .admission
             .may(client, Operation::Describe, Resource::CLUSTER);
     let (reasons, warnings) = if is_told {
-        let mut warnings = admin.health.warnings();
-        warnings.extend(admin.health.machine_messages());
-        warnings.extend(admin.health.link_messages());
-        warnings.extend(admin.health.bucket_messages());
-        warnings.extend(admin.health.balancer_messages());
-        (reasons, warnings)
+        let own = admin.health.quick_status();
+        let found = findings::of_broker(&own);
+        let all = [found.warnings, found.problems, findings::of_balancer(&own)];
+        (reasons, findings::messages(&all.concat()))
     } else {
         Default::default()
     };

@@ -1,10 +1,9 @@
 //! `raftline cluster health --broker`: checks one broker, before stopping it or while waiting for it to return.
 
-use super::finding::{Finding, FindingCode, messages};
-use super::health::{Health, HealthReport, bucket_warnings, link_warnings};
+use super::health::HealthReport;
 use crate::support::global_options::{GlobalOptions, is_access_error};
-
 use crate::support::timeouts;
+use raftline_admin::findings::{self, Finding, Findings, messages};
 use raftline_client::AdminError;
 use raftline_client::descriptions::NodeStatus;
 use raftline_proto::ids::NodeId;
@@ -77,24 +76,14 @@ impl BrokerChecks {
                 };
             }
         };
-        let problems = Health::of_broker(&status);
-        let of_links = link_warnings(&status);
-        let of_bucket = bucket_warnings(&status);
-        let warning =
-            |message: String| Finding::new(FindingCode::BrokerWarning, message).broker(status.node);
+        let Findings { problems, warnings } = findings::of_broker(&status.to_message());
 
         match status.health {
             Some(told) => Self {
                 not_live: told.not_live,
                 not_ready: told.not_ready,
                 not_safe_to_stop: told.not_safe_to_stop,
-                warnings: told
-                    .warnings
-                    .into_iter()
-                    .map(warning)
-                    .chain(of_links)
-                    .chain(of_bucket)
-                    .collect(),
+                warnings,
                 problems,
             },
             None => {

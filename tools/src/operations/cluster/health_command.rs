@@ -1,12 +1,12 @@
 //! `raftline cluster health`: checks once, waits until the cluster is healthy, or watches it continuously.
 
-use super::finding::{Finding, FindingCode};
 use super::health::{Health, HealthReport};
 use super::{broker_health, take_snapshot};
 use crate::NOT_HEALTHY;
 use crate::support::global_options::{GlobalOptions, is_access_error};
 use crate::support::{clock, time, timeouts};
 use clap::Args;
+use raftline_admin::findings::{Finding, FindingCode};
 use raftline_proto::ids::NodeId;
 use serde_json::json;
 use std::process::ExitCode;
@@ -127,7 +127,10 @@ async fn of_cluster(common: &GlobalOptions) -> anyhow::Result<Health> {
 
 fn unreached(error: anyhow::Error) -> Health {
     Health {
-        problems: vec![Finding::new(FindingCode::Unreachable, format!("{error:#}"))],
+        problems: vec![Finding::problem(
+            FindingCode::Unreachable,
+            format!("{error:#}"),
+        )],
         ..Health::default()
     }
 }

@@ -28,40 +28,6 @@ pub enum UpgradeCommand {
     },
 }
 
-/// The cluster's current feature level, and the highest level to which it could be raised.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Levels {
-    /// The cluster's current feature level.
-    pub now: u32,
-    /// The highest feature level that all brokers support, or `None` if a broker did not respond.
-    pub known_by_all: Option<u32>,
-}
-
-impl Levels {
-    /// Extracts the feature levels from the brokers' statuses. Returns `None` if no broker responded.
-    #[must_use]
-    pub fn of(sight: &ClusterSnapshot) -> Option<Self> {
-        let told = sight
-            .nodes
-            .values()
-            .filter_map(|status| status.as_ref().ok());
-        let now = told.map(|status| status.feature_level.max(1)).max()?;
-        let known = |status: &Result<NodeStatus, _>| status.as_ref().ok().map(max_level);
-        let known: Option<Vec<u32>> = sight.nodes.values().map(known).collect();
-
-        Some(Self {
-            now,
-            known_by_all: known.and_then(|known| known.into_iter().min()),
-        })
-    }
-
-    /// Returns the feature level to which the cluster could be raised now, if any.
-    #[must_use]
-    pub fn next(self) -> Option<u32> {
-        self.known_by_all.filter(|known| *known > self.now)
-    }
-}
-
 /// Returns the highest feature level that a broker supports. A broker version that reports no level supports only
 /// level 1.
 fn max_level(status: &NodeStatus) -> u32 {
@@ -89,7 +55,7 @@ pub(super) async fn finalize(common: &GlobalOptions, to: Option<u32>) -> anyhow:
 }
 
 pub(super) fn show(sight: &ClusterSnapshot, output: OutputFormat) -> anyhow::Result<()> {
-    let levels = Levels::of(sight);
+    let levels = sight.state().levels();
     if output == OutputFormat::Json {
         let brokers = sight.nodes.iter().map(|(node, status)| {
             let status = status.as_ref().ok();

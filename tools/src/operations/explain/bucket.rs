@@ -1,9 +1,8 @@
 //! Finds the causes that lie in the bucket. They leave a cluster healthy, because no write waits for the bucket.
 
 use super::Explanation;
-use crate::operations::cluster::finding::{Finding, FindingCode};
-use crate::operations::cluster::health::bucket_warnings;
 use crate::transfers::bucket::status::uploads_of;
+use raftline_admin::findings::{self, Finding, FindingCode};
 use raftline_client::{Admin, NodeId, Offset, TopicPartition};
 use raftline_proto::backup_api::BucketPartition;
 use std::time::Duration;
@@ -78,7 +77,7 @@ pub(super) async fn read_failure(
     })
 }
 
-/// Returns the state of a partition's uploads, and its leader's warnings about the bucket.
+/// Returns the state of a partition's uploads, and its leader's warnings.
 async fn observe(
     admin: &Admin,
     topic: &str,
@@ -90,7 +89,7 @@ async fn observe(
         .find(|upload| upload.partition == index)?;
     let status = admin.node_status(NodeId(upload.leader?)).await.ok()?;
 
-    Some((upload, bucket_warnings(&status)))
+    Some((upload, findings::of_broker(&status.to_message()).warnings))
 }
 
 pub(super) const FAILING: &str = "bucket-failing";
@@ -114,7 +113,8 @@ mod tests {
 
     #[test]
     fn a_cause_is_named_before_its_effects() {
-        let warnings = [BackupOld, UploadLagging, BucketFailing].map(|code| Finding::new(code, ""));
+        let warnings =
+            [BackupOld, UploadLagging, BucketFailing].map(|code| Finding::warning(code, ""));
         let causes = [1, 2, 3].map(|count| worst(&warnings[..count]).unwrap().0);
 
         assert_eq!(causes, ["backup-old", "upload-lagging", "bucket-failing"]);
@@ -140,7 +140,7 @@ mod tests {
             add_observation(
                 "t",
                 &upload,
-                vec![Finding::new(UploadLagging, "")],
+                vec![Finding::warning(UploadLagging, "")],
                 &mut explanation,
             );
             assert_eq!(explanation.cause, expected);

@@ -2,7 +2,8 @@
 
 use super::{Explanation, brokers};
 use crate::operations::cluster::ClusterSnapshot;
-use crate::operations::cluster::health::{STALL_ADVICE, replica, unserved};
+use crate::operations::cluster::health::replica;
+use raftline_admin::findings::{STALL_ADVICE, unserved};
 use raftline_client::AdminError;
 use raftline_client::descriptions::{NodeStatus, PartitionInfo, ReplicaStatus};
 
@@ -100,7 +101,7 @@ impl PartitionView<'_> {
 
     fn unserved(&self, node: u32) -> Option<String> {
         let replica = replica(self.sight, node, self.info.group)?;
-        unserved(node, replica).map(|finding| finding.message)
+        unserved(node, &replica.to_message()).map(|finding| finding.message)
     }
 
     fn without_leader(&self) -> String {

@@ -4,6 +4,7 @@ use super::details;
 use super::tables::{TopRow, TopSnapshot, TopTable};
 use super::view::{BROKERS, TOPICS, TopView};
 use crate::support::output::printable;
+use raftline_admin::findings::{Finding, Severity};
 use ratatui::Frame;
 use ratatui::layout::Constraint::{self, Fill, Length};
 use ratatui::layout::{Layout, Rect};
@@ -12,7 +13,19 @@ use ratatui::text::Line;
 use ratatui::widgets::{Block, Paragraph, Row, Table};
 
 pub(super) fn draw(frame: &mut Frame<'_>, snapshot: &TopSnapshot, view: &mut TopView) {
-    let [top, body, bottom] = Layout::vertical([Length(1), Fill(1), Length(1)]).areas(frame.area());
+    // The findings take at most a sixth of the screen.
+    let findings = snapshot
+        .health
+        .problems
+        .iter()
+        .chain(&snapshot.health.warnings);
+    let shown = findings.take(usize::from(frame.area().height / 6));
+    let lines: Vec<Line<'_>> = shown.map(finding_line).collect();
+
+    let heights = [Length(1), Length(cells(lines.len())), Fill(1), Length(1)];
+    let [top, health, body, bottom] = Layout::vertical(heights).areas(frame.area());
+    frame.render_widget(Paragraph::new(lines), health);
+
     let color = if snapshot.is_healthy {
         Color::Green
     } else {
@@ -37,6 +50,16 @@ pub(super) fn draw(frame: &mut Frame<'_>, snapshot: &TopSnapshot, view: &mut Top
     };
 
     frame.render_widget(keys.dim(), bottom);
+}
+
+fn finding_line(finding: &Finding) -> Line<'static> {
+    let (label, color) = match finding.severity {
+        Severity::Problem => ("problem", Color::Red),
+        Severity::Warning => ("warning", Color::Yellow),
+    };
+
+    let summary = printable(&format!("{label}: {}. ", finding.summary()));
+    Line::from(vec![summary.fg(color), printable(&finding.next_step).dim()])
 }
 
 fn draw_tables(frame: &mut Frame<'_>, area: Rect, snapshot: &TopSnapshot, view: &mut TopView) {
@@ -228,8 +251,12 @@ mod tests {
     /// Builds a snapshot of three topics after one refresh for each of `rates`, which are the `IN/s` of `orders`.
     fn snapshot(rates: &[f64]) -> TopSnapshot {
         let sample = |rate: &f64| {
-            let mut snapshot =
-                TopSnapshot::of(ClusterMetadata::default(), &Scrapes::new(), &Scrapes::new());
+            let mut snapshot = TopSnapshot::of(
+                ClusterMetadata::default(),
+                <_>::default(),
+                &Scrapes::new(),
+                &Scrapes::new(),
+            );
             snapshot.tables[TOPICS].rows = [
                 ("audit", 5.0, 900.0),
                 ("orders", *rate, 1.0),

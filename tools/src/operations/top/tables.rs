@@ -1,5 +1,6 @@
 //! The tables of `raftline top`, in which each column is a metric.
 
+use crate::operations::cluster::health::Health;
 use crate::support::output;
 use crate::support::scrapes::{Scrapes, intervals, milliseconds};
 use TopMeasure::{ByteRate, Bytes, Count, Mean, Rate, Share};
@@ -11,6 +12,7 @@ use std::collections::{BTreeSet, HashMap, VecDeque};
 pub(super) struct TopSnapshot {
     pub(super) is_healthy: bool,
     pub(super) headline: String,
+    pub(super) health: Health,
     pub(super) tables: [TopTable; 3],
     pub(super) cluster: ClusterMetadata,
     /// The name and the text of the group whose detail view was open at the last refresh.
@@ -130,7 +132,12 @@ const GROUPS: &[TopColumn] = &[
 ];
 
 impl TopSnapshot {
-    pub(super) fn of(cluster: ClusterMetadata, before: &Scrapes, after: &Scrapes) -> Self {
+    pub(super) fn of(
+        cluster: ClusterMetadata,
+        health: Health,
+        before: &Scrapes,
+        after: &Scrapes,
+    ) -> Self {
         let seen = intervals(before, after);
         let measure =
             |columns: &[TopColumn], node: Option<u32>, label: Option<&str>| -> Vec<Option<f64>> {
@@ -189,7 +196,6 @@ impl TopSnapshot {
             rows: rows.collect(),
         };
 
-        let (is_healthy, headline) = headline(&cluster);
         let tables = [
             brokers,
             by_label("topics", "TOPIC", TOPICS),
@@ -197,8 +203,9 @@ impl TopSnapshot {
         ];
 
         Self {
-            is_healthy,
-            headline,
+            is_healthy: health.problems.is_empty(),
+            headline: headline(&cluster),
+            health,
             tables,
             cluster,
             group_detail: None,
@@ -245,7 +252,7 @@ fn sort_key(heading: &str) -> String {
         .replace(' ', "-")
 }
 
-fn headline(cluster: &ClusterMetadata) -> (bool, String) {
+fn headline(cluster: &ClusterMetadata) -> String {
     let partitions = || cluster.topics.iter().flat_map(|topic| &topic.partitions);
     let up = cluster.brokers.iter().filter(|broker| broker.alive).count();
     let all = cluster.brokers.len();
@@ -253,13 +260,12 @@ fn headline(cluster: &ClusterMetadata) -> (bool, String) {
     let lacking = partitions()
         .filter(|it| it.in_sync.len() < it.replicas.len())
         .count();
-    let text = format!(
+
+    format!(
         "{}: {up}/{all} brokers up, {} partitions, {leaderless} leaderless, {lacking} under-replicated",
         cluster.cluster_name,
         partitions().count()
-    );
-
-    (up == all && leaderless + lacking == 0, text)
+    )
 }
 
 impl TopTable {

@@ -108,7 +108,7 @@ struct AclSummary {
 }
 
 pub(super) async fn overview(viewer: &Viewer, _: &ViewQuery) -> ViewResult {
-    Ok(viewer.admin.inspection.overview().await)
+    Ok(viewer.admin.overview(&viewer.context).await)
 }
 
 /// Lists a topic's partitions. Users that may describe the cluster see the state that each replica reports. Other users

@@ -1,6 +1,9 @@
 use super::*;
+use raftline_admin::findings::FindingCode;
+use raftline_client::AdminError;
 use raftline_client::descriptions::{
-    AlarmStatus, BrokerInfo, ClusterMetadata, Condition, PeerStatus, TopicInfo,
+    AlarmStatus, BrokerInfo, ClusterMetadata, Condition, NodeStatus, PartitionInfo, PeerStatus,
+    TopicInfo,
 };
 
 /// Builds a healthy cluster of three nodes and three partitions. Each node has all replicas and leads one partition.
@@ -361,4 +364,21 @@ fn json_has_each_problem_as_a_message_and_with_its_details() {
             "count": 1,
         }])
     );
+}
+
+#[test]
+fn a_finding_has_its_next_step_apart_from_its_summary() {
+    let health = of(|_, status| (status.files_free, status.files_max) = (8, 90));
+    let finding = &health.problems[0];
+
+    assert_eq!(finding.subject.broker, Some(1));
+    assert_eq!(
+        finding.summary(),
+        "broker 1: its disk has only 8 of 90 inodes free"
+    );
+    assert_eq!(
+        finding.next_step,
+        "Delete topics or other files on that disk"
+    );
+    assert!(finding.message.ends_with(&finding.next_step));
 }
