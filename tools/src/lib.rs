@@ -40,9 +40,6 @@ use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 use transfers::{backup, bucket, link};
 
-/// Exit code of `cluster health` when the cluster is not healthy.
-pub const NOT_HEALTHY: u8 = 10;
-
 /// Runs the command that the process was started with.
 #[must_use]
 pub fn run() -> ExitCode {
@@ -196,15 +193,6 @@ async fn run_bounded(
     timeouts::bounded(common, command)
         .await
         .map(|()| ExitCode::SUCCESS)
-}
-
-/// Returns the exit code of a check that ran to its end.
-fn verdict(has_passed: bool) -> ExitCode {
-    if has_passed {
-        ExitCode::SUCCESS
-    } else {
-        ExitCode::from(NOT_HEALTHY)
-    }
 }
 
 /// The exit code after a broken pipe, as shells show it (128 + SIGPIPE).

@@ -7,8 +7,8 @@ pub(crate) mod offsets;
 use crate::support::failure::{Code, fail};
 use crate::support::global_options::GlobalOptions;
 
-use crate::operations::cluster::ensure_formed;
 use crate::support::output::{self, OutputFormat, print, print_json, table};
+use crate::support::snapshot::ensure_formed;
 use clap::{Args, Subcommand};
 use raftline_client::descriptions::{ConsumerGroupInfo, ConsumerGroupMember};
 use raftline_proto::ids::{Offset, PartitionIndex};

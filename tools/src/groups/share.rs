@@ -4,10 +4,10 @@ mod configs;
 mod creation;
 
 use crate::groups::group::offsets::{reset_json, reset_text};
-use crate::operations::cluster::ensure_formed;
 use crate::support::failure::{Code, require};
 use crate::support::global_options::GlobalOptions;
 use crate::support::output::{self, table};
+use crate::support::snapshot::ensure_formed;
 use crate::support::timeouts::{self, bounded};
 use crate::support::{time, units};
 use clap::{Args, Subcommand};

@@ -22,11 +22,12 @@ mod table;
 mod timer;
 
 use self::disk::DiskRate;
+use self::load::ValueContent;
 use crate::records::produce::{Acks, CompressionArg};
 use crate::support::failure::{Code, fail, failure};
 use crate::support::global_options::GlobalOptions;
 use anyhow::{Context as _, bail};
-use clap::{Args, Subcommand, ValueEnum};
+use clap::{Args, Subcommand};
 use raftline_client::{AdminError, Client, ErrorCode, NewTopic, ProducerConfig};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -110,26 +111,6 @@ pub struct LoadArgs {
     /// interrupted run may lose the last 8 KiB.
     #[arg(long, value_name = "FILE")]
     pub latency_log: Option<PathBuf>,
-}
-
-/// The content of generated values.
-#[derive(Clone, Copy, Debug, Default, ValueEnum)]
-pub enum ValueContent {
-    /// Incompressible random bytes.
-    #[default]
-    Random,
-    /// Compressible lines that resemble a web server log.
-    Text,
-}
-
-impl ValueContent {
-    /// Returns the name used in JSON output.
-    pub(crate) const fn name(self) -> &'static str {
-        match self {
-            Self::Random => "random",
-            Self::Text => "text",
-        }
-    }
 }
 
 impl LoadArgs {

@@ -10,16 +10,18 @@ pub mod load;
 pub mod report;
 pub mod verify;
 
-use crate::operations::cluster;
 use crate::operations::log::diff;
 use crate::support::clock;
 use crate::support::global_options::GlobalOptions;
+use crate::support::health::Health;
 use crate::support::output::{OutputFormat, bytes as size, count, print_json};
 use crate::support::processes::Processes;
+use crate::support::snapshot::{ClusterSnapshot, group_name, take_snapshot};
 use anyhow::{Context as _, bail};
 use bytes::Bytes;
 use clap::Args;
 use load::{LineResult, Load, PartitionHistory};
+use raftline_admin::findings::messages;
 use raftline_client::{Client, NewTopic, ProducerConfig};
 use raftline_proto::ids::PartitionIndex;
 use report::{Narrator, Progress, Report};
@@ -351,11 +353,10 @@ impl Scenario<'_> {
         loop {
             self.processes.check_running()?;
             let sight =
-                cluster::take_snapshot(&client.admin(), tokio::time::Instant::now() + CATCH_UP_MAX)
-                    .await?;
+                take_snapshot(&client.admin(), tokio::time::Instant::now() + CATCH_UP_MAX).await?;
 
-            let health = cluster::health::Health::of(&sight);
-            let mut problems = cluster::finding::messages(&health.problems);
+            let health = Health::of(&sight);
+            let mut problems = messages(&health.problems);
             if problems.is_empty() && sight.nodes.len() == self.nodes as usize {
                 problems.extend(lagging(&sight));
                 if problems.is_empty() {
@@ -384,7 +385,7 @@ const POLL: Duration = Duration::from_millis(20);
 const CATCH_UP_MAX: Duration = Duration::from_secs(60);
 
 /// Describes the replicas that have not yet appended and committed their leader's last entry.
-fn lagging(sight: &cluster::ClusterSnapshot) -> Vec<String> {
+fn lagging(sight: &ClusterSnapshot) -> Vec<String> {
     let replicas = || {
         sight.nodes.values().flatten().flat_map(|status| {
             status
@@ -399,10 +400,7 @@ fn lagging(sight: &cluster::ClusterSnapshot) -> Vec<String> {
         for (node, replica) in replicas().filter(|(_, replica)| replica.group == leader.group) {
             if replica.last_index != leader.last_index || replica.commit_index != leader.last_index
             {
-                lagging.push(format!(
-                    "broker {node} is behind in {}",
-                    cluster::group_name(leader)
-                ));
+                lagging.push(format!("broker {node} is behind in {}", group_name(leader)));
             }
         }
     }

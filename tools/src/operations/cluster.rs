@@ -1,11 +1,9 @@
 //! `raftline cluster`: shows the cluster's status and brokers, and dispatches the other subcommands. The submodules
-//! implement [`health`] checks, [`upgrade`], replica placement and reassignment, broker removal, recovery and restore.
+//! implement health checks, [`upgrade`], replica placement and reassignment, broker removal, recovery and restore.
 
-pub mod backlog;
 mod balancer;
 mod broker_health;
 mod diagnostics;
-pub mod health;
 mod health_command;
 mod membership;
 mod placement;
@@ -16,38 +14,20 @@ mod restore;
 mod scale;
 pub mod upgrade;
 
-pub use raftline_admin::findings as finding;
-
-use crate::support::failure::{Code, require};
 use crate::support::global_options::GlobalOptions;
+use crate::support::health::Health;
 use crate::support::output::{self, OutputFormat, print, print_json, table};
+use crate::support::snapshot::{ClusterSnapshot, take_snapshot};
 use crate::support::{time, timeouts};
 use clap::Subcommand;
-use health::Health;
-use raftline_admin::findings::{ClusterState, NOT_FORMED, NoStatus, wording};
-use raftline_client::descriptions::{ClusterMetadata, Dropped, NodeStatus, ReplicaStatus};
-use raftline_client::{Admin, AdminError, Removal};
+use raftline_admin::findings::messages;
+use raftline_client::Removal;
+use raftline_client::descriptions::{ClusterMetadata, Dropped, NodeStatus};
 use raftline_proto::ids::NodeId;
 use reassign::Reassignment;
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
 use std::process::ExitCode;
-use tokio::time::Instant;
 use upgrade::UpgradeCommand;
-
-/// Checks that the brokers have formed a cluster. Before that, listings are empty, which would wrongly suggest that
-/// nothing exists.
-///
-/// # Errors
-/// The cluster has no id yet.
-pub fn ensure_formed(metadata: &ClusterMetadata) -> anyhow::Result<()> {
-    require!(
-        !metadata.cluster_id.is_empty(),
-        Code::NotFormed,
-        "{NOT_FORMED}"
-    );
-    Ok(())
-}
 
 /// The subcommands of `raftline cluster`.
 #[derive(Clone, Debug, Subcommand)]
@@ -155,80 +135,6 @@ pub enum ClusterCommand {
     Upgrade(UpgradeCommand),
 }
 
-/// The cluster's metadata and every broker's status at one moment.
-#[derive(Debug)]
-pub struct ClusterSnapshot {
-    /// The metadata merged from all reachable brokers.
-    pub metadata: ClusterMetadata,
-    /// Each broker's own status, or the error from requesting it.
-    pub nodes: BTreeMap<u32, Result<NodeStatus, AdminError>>,
-}
-
-impl ClusterSnapshot {
-    /// Converts the snapshot to the input of the health check.
-    fn state(&self) -> ClusterState {
-        let nodes = self.nodes.iter().map(|(node, status)| {
-            let status = match status {
-                Ok(status) => Ok(status.to_message()),
-                Err(AdminError::NodeSilent { reason, .. }) => Err(NoStatus::Silent(reason.clone())),
-                Err(error) => Err(NoStatus::NoAddress(error.to_string())),
-            };
-            (*node, status)
-        });
-
-        ClusterState {
-            metadata: self.metadata.to_message(),
-            nodes: nodes.collect(),
-        }
-    }
-}
-
-/// Fetches the metadata and every broker's status. If a broker has not responded by `until`, an error is stored as its
-/// status.
-///
-/// # Errors
-/// No broker responded, or the client lacks permission.
-pub async fn take_snapshot(admin: &Admin, until: Instant) -> anyhow::Result<ClusterSnapshot> {
-    query_nodes(admin, admin.overview(Vec::new()).await?, until).await
-}
-
-async fn query_nodes(
-    admin: &Admin,
-    metadata: ClusterMetadata,
-    until: Instant,
-) -> anyhow::Result<ClusterSnapshot> {
-    let mut asked = Vec::new();
-    for broker in &metadata.brokers {
-        let admin = admin.clone();
-        let node = broker.node;
-        let silent = move |_| {
-            Err(AdminError::NodeSilent {
-                node,
-                reason: "timed out".into(),
-            })
-        };
-        let status = async move {
-            tokio::time::timeout_at(until, admin.node_status(NodeId(node)))
-                .await
-                .unwrap_or_else(silent)
-        };
-
-        asked.push((node, tokio::spawn(status)));
-    }
-
-    let mut nodes = BTreeMap::new();
-    for (node, status) in asked {
-        match status.await? {
-            Err(denied) if denied.code() == Some(raftline_client::ErrorCode::NotAuthorized) => {
-                return Err(denied.into());
-            }
-            status => nodes.insert(node, status),
-        };
-    }
-
-    Ok(ClusterSnapshot { metadata, nodes })
-}
-
 /// Runs a cluster subcommand.
 ///
 /// # Errors
@@ -323,18 +229,11 @@ async fn trust_clock(common: &GlobalOptions, node: NodeId) -> anyhow::Result<Exi
 
 async fn snapshot_metadata(common: &GlobalOptions) -> anyhow::Result<()> {
     common.client().await?.admin().snapshot_metadata().await?;
-    membership::print_outcome(
-        common,
+    common.print_outcome(
         &json!({ "done": true }),
         "Took a snapshot of the cluster metadata, so that the brokers can delete old entries of its Raft \
          log. The snapshot is not a backup",
     )
-}
-
-/// Returns the name under which a replica is shown: `topic/partition`, a label for the metadata log, or else its Raft
-/// group id.
-pub fn group_name(replica: &ReplicaStatus) -> String {
-    wording::group_name(replica.group, &replica.topic, replica.partition)
 }
 
 fn leader_count(status: &NodeStatus) -> usize {
@@ -488,9 +387,9 @@ fn status_json(sight: &ClusterSnapshot) -> Value {
         "partitions_without_leader": leaderless,
         "nodes": nodes_json(sight),
         "healthy": problems.is_empty(),
-        "problems": finding::messages(&problems),
+        "problems": messages(&problems),
         "problem_details": problems,
-        "warnings": finding::messages(&warnings),
+        "warnings": messages(&warnings),
         "warning_details": warnings,
     })
 }

@@ -3,9 +3,9 @@
 
 mod json;
 
-use crate::operations::cluster::health::Health;
-use crate::operations::cluster::take_snapshot;
 use crate::support::global_options::GlobalOptions;
+use crate::support::health::Health;
+use crate::support::snapshot::take_snapshot;
 use anyhow::Context as _;
 use clap::Subcommand;
 use flate2::write::GzEncoder;

@@ -1,23 +1,24 @@
 //! `raftline explain`: diagnoses a problem, and prints its cause in one sentence with the evidence. It changes nothing.
 
 mod bucket;
+mod explanation;
 mod hot_spots;
 mod lag;
 mod latency;
 mod open_transaction;
 mod partition;
 
-use crate::operations::cluster::health::Health;
-use crate::operations::cluster::{ClusterSnapshot, take_snapshot};
 use crate::support::failure::{Code, failure};
 use crate::support::global_options::GlobalOptions;
+use crate::support::health::Health;
 use crate::support::output::brokers;
 use crate::support::output::printable;
+use crate::support::partitions::PartitionArg;
+use crate::support::snapshot::{ClusterSnapshot, take_snapshot};
 use crate::support::timeouts;
-use crate::topics::partition::PartitionArg;
 use clap::Subcommand;
+use explanation::Explanation;
 use raftline_client::Admin;
-use serde::Serialize;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -47,14 +48,6 @@ pub enum ExplainCommand {
     },
     /// Explain the problems that `cluster health` reports.
     Unhealthy,
-}
-
-#[derive(Debug, Serialize)]
-struct Explanation {
-    /// A machine-readable cause. docs/explain.md lists the values.
-    cause: &'static str,
-    sentence: String,
-    evidence: Vec<String>,
 }
 
 /// Runs a diagnosis. Finding a problem is a successful result.

@@ -5,12 +5,12 @@ mod screen;
 mod tables;
 mod view;
 
-use crate::operations::cluster::health::Health;
-use crate::operations::cluster::take_snapshot;
 use crate::support::global_options::GlobalOptions;
+use crate::support::health::Health;
 use crate::support::output::{self, OutputFormat};
 use crate::support::scrapes::{Scrapes, scrape_all};
 use crate::support::signals::StopSignals;
+use crate::support::snapshot::take_snapshot;
 use crate::support::units;
 use clap::Args;
 use raftline_client::Admin;

@@ -11,6 +11,7 @@ use raftline_client::{
 use serde::{Serialize, Serializer};
 use serde_json::{Value, json};
 use std::error::Error;
+use std::process::ExitCode;
 use std::{fmt, io, iter};
 
 /// The reason why a command failed. Scripts rely on the serialized names, which `docs/cli.md` explains.
@@ -350,6 +351,18 @@ fn of_io(error: &io::Error) -> Code {
         _ => Code::Io,
     }
 }
+
+/// Returns the exit code of a check that ran to its end.
+pub(crate) fn verdict(has_passed: bool) -> ExitCode {
+    if has_passed {
+        ExitCode::SUCCESS
+    } else {
+        ExitCode::from(NOT_HEALTHY)
+    }
+}
+
+/// The exit code of a failed check, such as `cluster health` on an unhealthy cluster.
+const NOT_HEALTHY: u8 = 10;
 
 #[cfg(test)]
 mod tests {

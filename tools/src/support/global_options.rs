@@ -84,6 +84,15 @@ impl GlobalOptions {
         }?)
     }
 
+    /// Prints `document`, or `text` with exactly one line ending after it.
+    pub(crate) fn print_outcome(
+        &self,
+        document: &serde_json::Value,
+        text: &str,
+    ) -> anyhow::Result<()> {
+        self.print(&format!("{}\n", text.trim_end()), document)
+    }
+
     /// Connects to the cluster.
     ///
     /// # Errors

@@ -9,13 +9,13 @@ mod selection;
 mod transfer;
 mod writes;
 
-use crate::operations::cluster::ensure_formed;
+use crate::support::configs::parse_config;
 use crate::support::failure::{Code, fail, failure, require};
 use crate::support::global_options::GlobalOptions;
 use crate::support::output;
+use crate::support::partitions::destination;
+use crate::support::snapshot::ensure_formed;
 use crate::support::timeouts::bounded;
-use crate::topics::partition::destination;
-use crate::topics::topic::parse_config;
 use anyhow::ensure;
 use clap::{Args, Subcommand};
 use raftline_client::descriptions::TopicInfo;

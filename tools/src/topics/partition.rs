@@ -2,25 +2,19 @@
 //! recoveries.
 
 mod reassign;
-mod stalled;
 
-pub(crate) use reassign::{check_destination, destination, has_arrived, is_moving};
-pub(crate) use stalled::StalledMoves;
-
-use crate::operations::cluster::backlog::{Backlog, Backlogs, backlog_suffix};
-use crate::operations::cluster::{
-    ClusterSnapshot, ensure_formed, group_name, recovery, take_snapshot,
-};
+use crate::operations::cluster::recovery;
+use crate::support::backlog::{Backlog, Backlogs, backlog_suffix};
 use crate::support::failure::{Code, fail};
 use crate::support::global_options::GlobalOptions;
 use crate::support::output::{self, OutputFormat, print, print_json, table};
-use crate::topics::topic::is_under_replicated;
+use crate::support::partitions::{PartitionArg, is_moving, is_under_replicated};
+use crate::support::snapshot::{ClusterSnapshot, ensure_formed, group_name, take_snapshot};
 use clap::{Args, Subcommand};
+use raftline_client::Admin;
 use raftline_client::descriptions::{PartitionInfo, ReplicaStatus};
-use raftline_client::{Admin, StartAt, TopicPartition};
-use raftline_proto::ids::{NodeId, Offset, PartitionIndex};
+use raftline_proto::ids::NodeId;
 use serde_json::{Value, json};
-use std::str::FromStr;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -79,31 +73,6 @@ pub struct TransferArgs {
     /// Node id of the new leader [default: the most up-to-date follower].
     #[arg(long, value_name = "NODE")]
     to: Option<u32>,
-}
-
-/// A partition argument of the form `TOPIC/PARTITION`.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PartitionArg {
-    pub(crate) topic: String,
-    pub(crate) partition: PartitionIndex,
-}
-
-impl FromStr for PartitionArg {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        let error = || "expected TOPIC/PARTITION, for example orders/0".to_owned();
-        let (topic, partition) = text.rsplit_once('/').ok_or_else(error)?;
-        let partition = partition.parse().map(PartitionIndex).map_err(|_| error())?;
-        if topic.is_empty() {
-            Err(error())
-        } else {
-            Ok(Self {
-                topic: topic.to_owned(),
-                partition,
-            })
-        }
-    }
 }
 
 /// Runs a partition subcommand.
@@ -234,7 +203,7 @@ fn state(partition: &PartitionInfo) -> &'static str {
     match partition.leader_node {
         None => "no leader",
         Some(_) if is_under_replicated(partition) => "under-replicated",
-        Some(_) if reassign::is_moving(partition) => "moving",
+        Some(_) if is_moving(partition) => "moving",
         Some(_) => "ok",
     }
 }
@@ -487,36 +456,4 @@ async fn lookup(admin: &Admin, wanted: &PartitionArg) -> anyhow::Result<Partitio
     }
 
     find(&sight, wanted)
-}
-
-/// Returns each partition's start offset and end offset.
-///
-/// # Errors
-/// A partition does not exist or has no leader.
-pub async fn offset_ranges(
-    admin: &Admin,
-    partitions: &[TopicPartition],
-) -> anyhow::Result<Vec<(Offset, Offset)>> {
-    let firsts = admin.list_offsets(partitions, StartAt::Start).await?;
-    Ok(firsts
-        .into_iter()
-        .zip(admin.list_offsets(partitions, StartAt::End).await?)
-        .collect())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn parses_topic_and_partition() {
-        let place = "or.ders/12".parse::<PartitionArg>().expect("a place");
-        assert_eq!(
-            (place.topic.as_str(), place.partition),
-            ("or.ders", PartitionIndex(12))
-        );
-        for text in ["orders", "orders/", "/1", "orders/x", "orders/-1"] {
-            assert!(text.parse::<PartitionArg>().is_err(), "{text}");
-        }
-    }
 }

@@ -8,17 +8,19 @@ pub(crate) mod names;
 mod restore;
 mod usage;
 
-use crate::operations::cluster::backlog::{Backlogs, backlog_suffix};
-use crate::operations::cluster::{ensure_formed, reassign};
+use crate::operations::cluster::reassign;
+use crate::support::backlog::{Backlogs, backlog_suffix};
+use crate::support::configs::{config_json, configs_text, parse_config};
 use crate::support::failure::{Code, fail};
 use crate::support::global_options::GlobalOptions;
 use crate::support::output::{self, OutputFormat, print, print_json, table};
+use crate::support::partitions::{destination, is_moving, is_under_replicated};
+use crate::support::snapshot::ensure_formed;
 use crate::support::units;
-use crate::topics::partition::{destination, is_moving};
 use crate::transfers::bucket;
 use anyhow::bail;
 use clap::{Args, Subcommand};
-use raftline_client::descriptions::{ConfigEntry, PartitionInfo, TopicInfo};
+use raftline_client::descriptions::{ConfigEntry, TopicInfo};
 use raftline_client::{Admin, StartAt};
 use raftline_proto::ids::PartitionIndex;
 use raftline_shard::topic_configs::CONFIG_KEYS;
@@ -151,14 +153,6 @@ pub struct AlterArgs {
     /// With --replication: return without waiting for the change to complete.
     #[arg(long, requires = "replication")]
     no_wait: bool,
-}
-
-/// Parses `NAME=VALUE`.
-pub fn parse_config(text: &str) -> Result<(String, String), String> {
-    match text.split_once('=') {
-        Some((name, value)) if !name.is_empty() => Ok((name.to_owned(), value.to_owned())),
-        _ => Err("expected NAME=VALUE, for example retention.ms=86400000".into()),
-    }
 }
 
 /// Runs a topic subcommand.
@@ -468,23 +462,6 @@ fn changed_configs_text(configs: &[ConfigEntry]) -> String {
     )
 }
 
-pub(crate) fn configs_text(configs: &[ConfigEntry]) -> String {
-    let rows = configs.iter().map(|config| {
-        let set = if config.is_default { "" } else { "set" };
-        vec![
-            config.name.clone(),
-            units::config_text(&config.name, &config.value),
-            set.into(),
-            config.documentation.clone(),
-        ]
-    });
-
-    table(
-        &["CONFIG", "VALUE", "", "MEANING"],
-        &rows.collect::<Vec<_>>(),
-    )
-}
-
 /// Prints the topic config keys that this version of the CLI knows. The defaults shown are those of a topic with three
 /// replicas.
 fn list_config_keys(common: &GlobalOptions) -> anyhow::Result<()> {
@@ -566,17 +543,6 @@ fn done(common: &GlobalOptions, document: serde_json::Value, text: &str) -> anyh
     }
 }
 
-/// Returns true if a replica of the partition is offline, unreachable or lagging. Replicas that a reassignment is still
-/// adding do not count.
-pub fn is_under_replicated(partition: &PartitionInfo) -> bool {
-    let counts = |node: &&u32| !partition.adding.contains(node);
-    partition
-        .replicas
-        .iter()
-        .filter(counts)
-        .any(|node| !partition.in_sync.contains(node))
-}
-
 /// Returns the JSON form of a topic that all commands use.
 pub fn topic_json(topic: &TopicInfo) -> serde_json::Value {
     let partitions: Vec<_> = topic
@@ -597,14 +563,4 @@ pub fn topic_json(topic: &TopicInfo) -> serde_json::Value {
         .collect();
 
     json!({ "topic": topic.name, "id": topic.id, "partitions": partitions, "configs": topic.configs })
-}
-
-pub(crate) fn config_json(config: &ConfigEntry) -> serde_json::Value {
-    json!({
-        "name": config.name,
-        "value": config.value,
-        "default": config.default_value,
-        "is_default": config.is_default,
-        "documentation": config.documentation,
-    })
 }

@@ -4,11 +4,11 @@ mod description;
 mod settings;
 
 use crate::support::clock;
+use crate::support::failure::verdict;
 use crate::support::global_options::GlobalOptions;
 use crate::support::output::table;
 use crate::support::progress::Progress;
 use crate::support::time::format_time;
-use crate::verdict;
 use anyhow::Context as _;
 use clap::Subcommand;
 use raftline_client::BackupCalls;

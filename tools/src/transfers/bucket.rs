@@ -5,10 +5,10 @@ mod adoption;
 pub(crate) mod status;
 mod verification;
 
+use crate::support::failure::verdict;
 use crate::support::global_options::GlobalOptions;
 use crate::support::output::{bytes, counted, printable};
 use crate::support::progress::Progress;
-use crate::verdict;
 use anyhow::Context as _;
 use clap::Subcommand;
 use raftline_client::BackupCalls;

@@ -6,15 +6,15 @@ mod cutover;
 mod lifecycle;
 mod problems;
 mod reversal;
+mod selection;
 mod settings;
 mod status;
 mod verification;
 
 use crate::support::global_options::GlobalOptions;
-use crate::support::output::counted;
 use crate::support::units;
-use crate::verdict;
 use clap::{Args, Subcommand};
+use selection::Selection;
 use settings::SettingsArgs;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -86,16 +86,6 @@ pub enum LinkCommand {
         #[arg(long)]
         dry_run: bool,
     },
-}
-
-/// A link, or some of its topics.
-#[derive(Debug, Args)]
-pub struct Selection {
-    /// Link name.
-    name: String,
-    /// Only this topic. May be repeated [default: all topics of the link].
-    #[arg(long = "topic", value_name = "NAME", value_delimiter = ',')]
-    topic_names: Vec<String>,
 }
 
 /// The options that promotion, failover and reversal share.

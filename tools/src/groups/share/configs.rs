@@ -1,11 +1,11 @@
 //! `raftline share configs` and `raftline share alter`.
 
+use crate::support::configs::{config_json, configs_text, parse_config};
 use crate::support::failure::{Code, fail, failure, require};
 use crate::support::global_options::GlobalOptions;
 use crate::support::output::note;
 use crate::support::timeouts::{bounded, within};
 use crate::support::{input, units};
-use crate::topics::topic::{config_json, configs_text, parse_config};
 use clap::Args;
 use raftline_client::descriptions::ConfigEntry;
 use raftline_client::{Admin, ErrorCode, NewTopic};

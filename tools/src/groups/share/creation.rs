@@ -1,12 +1,12 @@
 //! `raftline share create`: creates a share group with its configs and its dead-letter topic in one step.
 
 use super::configs::{self, ShareAlterArgs};
+use crate::support::configs::parse_config;
 use crate::support::failure::{Code, fail, require};
 use crate::support::global_options::GlobalOptions;
 use crate::support::output::note;
 use crate::support::timeouts::bounded;
 use crate::support::units;
-use crate::topics::topic::parse_config;
 use anyhow::Context as _;
 use clap::Args;
 use raftline_client::{Admin, ErrorCode};

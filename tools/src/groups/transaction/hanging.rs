@@ -4,10 +4,10 @@
 //! transaction therefore hangs if it is open in the partition both before and after a moment at which no coordinator
 //! knows it. The second look keeps a transaction that has just ended from being reported.
 
-use crate::operations::cluster::{ClusterSnapshot, ensure_formed, health, take_snapshot};
 use crate::support::failure::{Code, fail, require};
 use crate::support::global_options::GlobalOptions;
 use crate::support::output::table;
+use crate::support::snapshot::{ClusterSnapshot, ensure_formed, replica, take_snapshot};
 use raftline_client::descriptions::{OpenTransaction, PartitionInfo, ProducerInfo};
 use raftline_client::{Admin, AdminError, PartitionIndex, TopicPartition};
 use raftline_shard::controller::internal_topics::GROUPS;
@@ -119,7 +119,7 @@ pub(super) async fn run(
 fn may_have_open_transaction(snapshot: &ClusterSnapshot, partition: &PartitionInfo) -> bool {
     let leader = partition
         .leader_node
-        .and_then(|node| health::replica(snapshot, node, partition.group));
+        .and_then(|node| replica(snapshot, node, partition.group));
     leader.is_none_or(|replica| replica.role != "leader" || replica.oldest_transaction.is_some())
 }
 

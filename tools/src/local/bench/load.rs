@@ -1,11 +1,11 @@
 //! The load generator: sends records at a fixed rate or as fast as possible, and collects their results.
 
-use super::ValueContent;
 use super::latency_log::LatencyLog;
 use super::report::{Latencies, Span, rounded};
 use super::timer::Timer;
 use crate::support::clock;
 use bytes::Bytes;
+use clap::ValueEnum;
 use raftline_client::{DeliveryError, Producer, Record, Ticket};
 use rand::{Rng, RngCore};
 use std::collections::HashMap;
@@ -144,6 +144,26 @@ impl LoadResult {
             self.latencies.note(now.duration_since(due));
             self.span(nth).1.note(now.duration_since(due));
             self.log.note("acknowledged", now.duration_since(due));
+        }
+    }
+}
+
+/// The content of generated values.
+#[derive(Clone, Copy, Debug, Default, ValueEnum)]
+pub enum ValueContent {
+    /// Incompressible random bytes.
+    #[default]
+    Random,
+    /// Compressible lines that resemble a web server log.
+    Text,
+}
+
+impl ValueContent {
+    /// Returns the name used in JSON output.
+    pub(crate) const fn name(self) -> &'static str {
+        match self {
+            Self::Random => "random",
+            Self::Text => "text",
         }
     }
 }

@@ -1,7 +1,7 @@
 //! `raftline cluster health --broker`: checks one broker, before stopping it or while waiting for it to return.
 
-use super::health::HealthReport;
 use crate::support::global_options::{GlobalOptions, is_access_error};
+use crate::support::health::HealthReport;
 use crate::support::timeouts;
 use raftline_admin::findings::{self, Finding, Findings, messages};
 use raftline_client::AdminError;

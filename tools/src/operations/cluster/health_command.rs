@@ -1,9 +1,10 @@
 //! `raftline cluster health`: checks once, waits until the cluster is healthy, or watches it continuously.
 
-use super::health::{Health, HealthReport};
-use super::{broker_health, take_snapshot};
-use crate::NOT_HEALTHY;
+use super::broker_health;
+use crate::support::failure::verdict;
 use crate::support::global_options::{GlobalOptions, is_access_error};
+use crate::support::health::{Health, HealthReport};
+use crate::support::snapshot::take_snapshot;
 use crate::support::{clock, time, timeouts};
 use clap::Args;
 use raftline_admin::findings::{Finding, FindingCode};
@@ -38,11 +39,7 @@ pub(super) async fn run(common: &GlobalOptions, args: &HealthArgs) -> anyhow::Re
     };
     common.print(&report.text, &report.document)?;
 
-    Ok(if report.is_healthy {
-        ExitCode::SUCCESS
-    } else {
-        ExitCode::from(NOT_HEALTHY)
-    })
+    Ok(verdict(report.is_healthy))
 }
 
 /// Checks repeatedly until the report is healthy or the timeout expires, and returns the last result.

@@ -1,17 +1,16 @@
 //! The subcommands that change a broker's membership: cordon, priority, remove, replace and voters.
 
 use super::balancer::unmark_drained;
-use super::ensure_formed;
 use super::reassign::{drain, find_broker};
 use super::recovery::confirm;
-use crate::operations::cluster::backlog::{Backlogs, backlog_suffix};
+use crate::support::backlog::{Backlogs, backlog_suffix};
 use crate::support::global_options::GlobalOptions;
-use crate::support::output::{OutputFormat, print, print_json};
+use crate::support::snapshot::ensure_formed;
 use raftline_client::descriptions::{ClusterMetadata, PartitionInfo};
 use raftline_client::{AdminError, Removal};
 use raftline_proto::ids::NodeId;
 use raftline_proto::released_texts;
-use serde_json::{Value, json};
+use serde_json::json;
 use std::io::{self, Write as _};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -34,8 +33,7 @@ pub async fn set_cordoned(common: &GlobalOptions, node: u32, cordoned: bool) -> 
         "uncordoned: new replicas can be placed on it"
     };
 
-    print_outcome(
-        common,
+    common.print_outcome(
         &json!({ "node": node, "cordoned": cordoned }),
         &format!("broker {node} is {state}"),
     )
@@ -59,8 +57,7 @@ pub async fn set_priority(common: &GlobalOptions, node: u32, priority: u32) -> a
         "brokers with a higher priority are preferred as partition leaders, and the default priority is 100"
     };
 
-    print_outcome(
-        common,
+    common.print_outcome(
         &json!({ "node": node, "priority": priority }),
         &format!("broker {node} now has leader priority {priority}: {follows}"),
     )
@@ -84,8 +81,7 @@ pub async fn remove(common: &GlobalOptions, node: u32) -> anyhow::Result<()> {
          then delete its data directory"
     );
 
-    print_outcome(
-        common,
+    common.print_outcome(
         &json!({ "node": node, "removed": true, "moved": moved }),
         &said,
     )
@@ -143,7 +139,7 @@ pub async fn replace(
             "The cluster will never again use the old data of broker {node}. To rebuild its replicas, start \
              broker {node} with an empty data directory. {JOIN}{rest}"
         );
-        return print_outcome(common, &json!({ "node": node, "done": false }), &said);
+        return common.print_outcome(&json!({ "node": node, "done": false }), &said);
     }
 
     let mut said = Instant::now();
@@ -183,8 +179,7 @@ pub async fn replace(
         tokio::time::sleep(POLL).await;
     }
 
-    print_outcome(
-        common,
+    common.print_outcome(
         &json!({ "node": node, "done": true }),
         &match alone.is_empty() {
             true => format!("broker {node} has all its replicas again"),
@@ -203,8 +198,7 @@ pub async fn replace(
 /// The request fails.
 pub async fn count_voters(common: &GlobalOptions, count: u32) -> anyhow::Result<()> {
     common.client().await?.admin().count_voters(count).await?;
-    print_outcome(
-        common,
+    common.print_outcome(
         &json!({ "voters": count }),
         &format!(
             "{count} broker(s) will vote on metadata changes. This takes effect once that many \
@@ -240,18 +234,6 @@ fn only_copies(metadata: &ClusterMetadata, node: u32) -> Vec<String> {
 fn is_rebuilding(partition: &PartitionInfo, node: u32) -> bool {
     let counts = partition.in_sync.contains(&node) && !partition.adding.contains(&node);
     partition.replicas.contains(&node) && partition.replicas.len() > 1 && !counts
-}
-
-pub(super) fn print_outcome(
-    common: &GlobalOptions,
-    document: &Value,
-    text: &str,
-) -> anyhow::Result<()> {
-    match common.output {
-        OutputFormat::Json => print_json(document)?,
-        OutputFormat::Text => print(&format!("{}\n", text.trim_end()))?,
-    }
-    Ok(())
 }
 
 /// The part of a message that tells the operator how to start a replacement broker. It insists on `--join`, because a

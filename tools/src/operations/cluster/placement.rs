@@ -1,6 +1,6 @@
 //! The partitions' destinations and possible hosts, as the metadata shows them.
 
-use crate::topics::partition::{destination, is_moving};
+use crate::support::partitions::{destination, is_moving};
 use raftline_client::descriptions::{ClusterMetadata, PartitionInfo, TopicInfo};
 use raftline_shard::topic_configs::machines::machine_of;
 use std::collections::BTreeSet;

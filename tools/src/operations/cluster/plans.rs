@@ -2,7 +2,7 @@
 //! brokers' load. If it cannot, the same planner runs here, and balances replica counts.
 
 use super::placement::Assignment;
-use crate::topics::partition::{destination, is_moving};
+use crate::support::partitions::{destination, is_moving};
 use raftline_balancer::layout::{Broker, Layout, Liveness, Mobility, Partition, PartitionName};
 use raftline_balancer::plan::{Obstacle, Task};
 use raftline_balancer::planner;

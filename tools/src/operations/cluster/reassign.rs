@@ -1,14 +1,15 @@
 //! Reassigns many partitions, a few at a time, for `cluster add`, `drain` and `cancel` and for replication changes.
 
 use super::balancer::{mark_drained, unmark_drained, warn_of_overfilling};
-use super::ensure_formed;
 use super::placement::Assignment;
 use super::plans::{MovePlan, is_limited_by_pins};
-use crate::operations::cluster::backlog::{Backlogs, backlog_suffix};
+use crate::support::backlog::{Backlogs, backlog_suffix};
 use crate::support::failure::{Code, fail, failure, require};
 use crate::support::global_options::GlobalOptions;
 use crate::support::output::{self, OutputFormat, print, print_json};
-use crate::topics::partition::{StalledMoves, check_destination, has_arrived};
+use crate::support::partitions::{check_destination, has_arrived};
+use crate::support::snapshot::ensure_formed;
+use crate::support::stalled_moves::StalledMoves;
 use raftline_balancer::plan::Task;
 use raftline_client::ErrorCode;
 use raftline_client::Pinning;

@@ -1,12 +1,11 @@
 //! `raftline partition recover` and `raftline cluster recover`. They restart a partition or the metadata from one
 //! replica after a majority is permanently lost, which can lose data (docs/decisions/0026).
 
-use super::membership::print_outcome;
 use super::restore::TRANSACTIONS_NOTE;
-use super::{ClusterSnapshot, ensure_formed, take_snapshot};
 use crate::support::failure::{Code, OrCode as _, fail, failure, require};
 use crate::support::global_options::GlobalOptions;
 use crate::support::output;
+use crate::support::snapshot::{self, ClusterSnapshot, ensure_formed, take_snapshot};
 use anyhow::Context as _;
 use clap::Args;
 use raftline_client::ErrorCode;
@@ -38,7 +37,7 @@ struct Survivors<'s>(Vec<(u32, &'s ReplicaStatus)>);
 
 impl<'s> Survivors<'s> {
     fn of(sight: &'s ClusterSnapshot, group: u64) -> Self {
-        let of_node = |node: &u32| Some((*node, super::health::replica(sight, *node, group)?));
+        let of_node = |node: &u32| Some((*node, snapshot::replica(sight, *node, group)?));
         let is_open = |(_, replica): &(u32, &ReplicaStatus)| {
             replica.role == "voteless" || replica.failure.is_empty() && !replica.voters.is_empty()
         };
@@ -153,7 +152,7 @@ impl<'s> Loss<'s> {
 
                 if !survivors.has_leader() {
                     let is_closed = |node: &u32| {
-                        let replica = super::health::replica(sight, *node, partition.group);
+                        let replica = snapshot::replica(sight, *node, partition.group);
                         replica.is_some_and(|it| {
                             it.role == "opening" || !it.failure.is_empty() && it.role != "voteless"
                         })
@@ -288,7 +287,7 @@ fn pick_empty_broker(
         .filter(|(_, status)| status.is_ok())
         .map(|(node, _)| *node);
     let is_free = |node: &u32| {
-        super::health::replica(sight, *node, partition.group).is_none()
+        snapshot::replica(sight, *node, partition.group).is_none()
             && !partition.witnesses.contains(node)
     };
     let free: Vec<u32> = answering
@@ -387,7 +386,7 @@ pub async fn partitions(
 
     let document = json!({ "partitions": losses.iter().map(Loss::json).collect::<Vec<_>>(), "done": !args.dry_run });
     if args.dry_run {
-        return print_outcome(common, &document, &plan);
+        return common.print_outcome(&document, &plan);
     }
 
     confirm(&plan).await?;
@@ -409,7 +408,7 @@ pub async fn partitions(
         orders.len(),
         losses.len()
     );
-    print_outcome(common, &document, &done)?;
+    common.print_outcome(&document, &done)?;
 
     let left = losses.iter().filter(|loss| loss.plan().is_none());
     let left: Vec<String> = left
@@ -536,7 +535,7 @@ pub async fn metadata(common: &GlobalOptions, args: RecoverArgs) -> anyhow::Resu
     let document =
         json!({ "to": node, "given_up": nodes, "partitions": partitions, "done": !args.dry_run });
     if args.dry_run {
-        return print_outcome(common, &document, &plan);
+        return common.print_outcome(&document, &plan);
     }
 
     confirm(&plan).await?;
@@ -550,7 +549,7 @@ pub async fn metadata(common: &GlobalOptions, args: RecoverArgs) -> anyhow::Resu
     let next = "Recovered the metadata. Next, run `raftline partition recover --all`. Then start each lost \
         broker with an \
      empty data directory, with --join and without --peer\n";
-    print_outcome(common, &document, next)
+    common.print_outcome(&document, next)
 }
 
 /// Fetches the cluster's state with a fresh timeout, regardless of how long the command has run.

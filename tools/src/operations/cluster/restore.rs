@@ -1,9 +1,9 @@
 //! `raftline cluster restore`: creates the data directories of a new cluster from backups.
 
 mod bucket;
+mod bucket_args;
 mod regions;
 
-use super::membership::print_outcome;
 use crate::operations::log::disk::ReadOnlyDisk;
 use crate::support::failure::{Code, failure};
 use crate::support::global_options::GlobalOptions;
@@ -34,7 +34,7 @@ pub struct RestoreArgs {
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
-    bucket: bucket::BucketArgs,
+    bucket: bucket_args::BucketArgs,
 }
 
 pub(super) async fn run(common: &GlobalOptions, args: &RestoreArgs) -> anyhow::Result<()> {
@@ -107,8 +107,7 @@ fn restore_copies(
     }
 
     let partitions: Vec<Value> = restore.partitions.iter().map(document).collect();
-    print_outcome(
-        common,
+    common.print_outcome(
         &json!({ "partitions": partitions, "metadata_cut": restore.is_metadata_truncated,
             "metadata_passed_over": numbers(&restore.corrupt_metadata_copies), "done": !args.dry_run,
             "lifted_retention": lifted,

@@ -1,12 +1,11 @@
 //! `raftline cluster scale`: adapts the cluster to the brokers 1 to N. The Helm chart's hooks run it, so it is idempotent
 //! and needs no knowledge of the previous size.
 
-use super::ensure_formed;
-use super::membership::print_outcome;
 use super::reassign::{drain, fill};
 use crate::support::failure::{Code, require};
 use crate::support::global_options::{GlobalOptions, is_access_error};
 use crate::support::output::{self, brokers, note};
+use crate::support::snapshot::ensure_formed;
 use clap::Args;
 use raftline_client::descriptions::ClusterMetadata;
 use raftline_client::{Admin, Removal};
@@ -55,8 +54,7 @@ pub(super) async fn run(common: &GlobalOptions, args: &ScaleArgs) -> anyhow::Res
         }
     };
 
-    print_outcome(
-        common,
+    common.print_outcome(
         &json!({ "removed": removed, "filled": filled }),
         &format!("Finished scaling the cluster: {outcome}"),
     )

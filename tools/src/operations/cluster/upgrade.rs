@@ -3,10 +3,10 @@
 //! During a rolling upgrade, new brokers write only formats that the old ones can read. Finalizing the upgrade enables
 //! the new formats, and rules out a rollback.
 
-use super::ClusterSnapshot;
 use crate::support::failure::{Code, fail};
 use crate::support::global_options::GlobalOptions;
 use crate::support::output::{OutputFormat, print, print_json, table};
+use crate::support::snapshot::ClusterSnapshot;
 use crate::support::timeouts;
 use clap::Subcommand;
 use raftline_client::descriptions::NodeStatus;

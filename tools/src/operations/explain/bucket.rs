@@ -1,6 +1,6 @@
 //! Finds the causes that lie in the bucket. They leave a cluster healthy, because no write waits for the bucket.
 
-use super::Explanation;
+use super::explanation::Explanation;
 use crate::transfers::bucket::status::uploads_of;
 use raftline_admin::findings::{self, Finding, FindingCode};
 use raftline_client::{Admin, NodeId, Offset, TopicPartition};

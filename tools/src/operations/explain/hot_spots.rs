@@ -1,6 +1,6 @@
 //! Names the partitions and Redis hash slots whose traffic no move can spread.
 
-use super::Explanation;
+use super::explanation::Explanation;
 use raftline_client::Admin;
 use raftline_proto::balancer_api as pb;
 use std::cmp::Reverse;

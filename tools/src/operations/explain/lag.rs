@@ -1,11 +1,12 @@
 //! `raftline explain lag`: samples a consumer group twice, and compares how many records were produced in between with
 //! how far its committed offsets advanced.
 
+use super::explanation::Explanation;
 use super::open_transaction::{self, Blocker};
-use super::{Explanation, bucket, of_partition, unhealthy};
-use crate::operations::cluster::take_snapshot;
+use super::{bucket, of_partition, unhealthy};
 use crate::support::global_options::GlobalOptions;
 use crate::support::output::count;
+use crate::support::snapshot::take_snapshot;
 use raftline_client::{Admin, AdminError, GroupDescription, GroupPartition, Offset};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

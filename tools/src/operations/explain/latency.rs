@@ -1,8 +1,10 @@
 //! `raftline explain latency`: finds the broker with the highest commit latency among a topic's leaders. It compares
 //! that latency with the fsync times, network round trips and thread utilisation of the same period.
 
-use super::{Explanation, brokers, of_partition};
+use super::explanation::Explanation;
+use super::of_partition;
 use crate::support::global_options::GlobalOptions;
+use crate::support::output::brokers;
 use crate::support::scrapes::{ScrapeInterval, intervals, milliseconds, scrape_all};
 use anyhow::Context as _;
 use raftline_client::Admin;

@@ -1,8 +1,8 @@
 //! `raftline explain partition`: diagnoses one partition from each broker's report about its own replica.
 
-use super::{Explanation, brokers};
-use crate::operations::cluster::ClusterSnapshot;
-use crate::operations::cluster::health::replica;
+use super::explanation::Explanation;
+use crate::support::output::brokers;
+use crate::support::snapshot::{ClusterSnapshot, replica};
 use raftline_admin::findings::{STALL_ADVICE, unserved};
 use raftline_client::AdminError;
 use raftline_client::descriptions::{NodeStatus, PartitionInfo, ReplicaStatus};

@@ -1,6 +1,6 @@
 //! The tables of `raftline top`, in which each column is a metric.
 
-use crate::operations::cluster::health::Health;
+use crate::support::health::Health;
 use crate::support::output;
 use crate::support::scrapes::{Scrapes, intervals, milliseconds};
 use TopMeasure::{ByteRate, Bytes, Count, Mean, Rate, Share};

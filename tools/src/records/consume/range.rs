@@ -1,7 +1,7 @@
 //! Determines the start and end offsets of each partition for `raftline consume`.
 
 use super::ConsumeArgs;
-use crate::topics::partition::offset_ranges;
+use crate::support::partitions::offset_ranges;
 use raftline_client::{Admin, ConsumeError, ConsumedRecord, Consumer, StartAt, TopicPartition};
 use raftline_proto::ids::Offset;
 use std::collections::BTreeMap;

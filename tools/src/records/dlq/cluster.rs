@@ -4,7 +4,7 @@ use super::conversions::{client_partition, client_record};
 use super::reader::RangeReader;
 use crate::support::global_options::GlobalOptions;
 use crate::support::output::note;
-use crate::topics::partition::offset_ranges;
+use crate::support::partitions::offset_ranges;
 use raftline_client::access::{Operation, Resource};
 use raftline_client::{AdminError, Client, ErrorCode, Isolation, Offset, TransactionalProducer};
 use raftline_redrive::{AclListing, Cluster, ConsumedRecord, Obstacle, Record, TopicPartition};

@@ -4,7 +4,7 @@ use super::conversions::redrive_partition;
 use super::reader::RangeReader;
 use crate::support::failure::{Code, failure, require};
 use crate::support::global_options::GlobalOptions;
-use crate::topics::partition::offset_ranges;
+use crate::support::partitions::offset_ranges;
 use anyhow::Context as _;
 use raftline_client::{Client, ErrorCode, Isolation, NewTopic, PartitionIndex, TopicPartition};
 use raftline_redrive::progress::{LetterPartition, RedriveProgress, TOPIC};

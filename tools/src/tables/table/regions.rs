@@ -3,8 +3,8 @@
 use crate::support::failure::{Code, OrCode as _, fail, require};
 use crate::support::global_options::GlobalOptions;
 use crate::support::output;
+use crate::support::partitions::destination;
 use crate::support::timeouts::bounded;
-use crate::topics::partition::destination;
 use anyhow::Context as _;
 use clap::Args;
 use raftline_client::{NodeId, RedisTable, RegionStatus, TableError};

@@ -1,17 +1,17 @@
 //! `raftline partition move` and `partition change`: reassign one partition's replicas, and report the progress.
 
-use super::{PartitionArg, lookup};
-use crate::operations::cluster::backlog::{Backlogs, backlog_suffix};
+use super::lookup;
+use crate::support::backlog::{Backlogs, backlog_suffix};
 use crate::support::failure::{Code, require};
 use crate::support::global_options::GlobalOptions;
 use crate::support::output::{self, OutputFormat, print, print_json};
+use crate::support::partitions::{PartitionArg, check_destination, destination, has_arrived};
+use crate::support::stalled_moves::StalledMoves;
 use clap::Args;
 use raftline_client::Pinning;
-use raftline_client::descriptions::PartitionInfo;
 use raftline_client::{Admin, MoveOptions};
 use raftline_proto::ids::NodeId;
 use serde_json::json;
-use std::collections::BTreeSet;
 use std::io::{self, Write as _};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -80,7 +80,7 @@ pub(super) async fn run(
         .await?;
 
     let mut say_at = Instant::now();
-    let mut stalled = super::StalledMoves::default();
+    let mut stalled = StalledMoves::default();
     let mut info = lookup(admin, &args.partition).await?;
     let change = info.change;
 
@@ -165,51 +165,6 @@ async fn unpin(common: &GlobalOptions, admin: &Admin, wanted: &PartitionArg) -> 
     )
 }
 
-/// Returns the replicas that the partition should have once any move is complete.
-pub(crate) fn destination(partition: &PartitionInfo) -> Vec<u32> {
-    match &partition.destination[..] {
-        [] => partition
-            .replicas
-            .iter()
-            .copied()
-            .filter(|node| !partition.removing.contains(node))
-            .collect(),
-        told => told.to_vec(),
-    }
-}
-
-/// Checks that a partition is still moving to the `asked` replicas, or has reached them.
-///
-/// # Errors
-/// Another request replaced the move, or the cluster cancelled it in order to restore a lost or corrupt replica.
-pub(crate) fn check_destination(
-    topic: &str,
-    partition: &PartitionInfo,
-    asked: &[u32],
-) -> anyhow::Result<()> {
-    let aim = destination(partition);
-    let is_there = aim.iter().collect::<BTreeSet<_>>() == asked.iter().collect();
-    require!(
-        is_there || is_moving(partition),
-        Code::Cancelled,
-        "the move of {topic}/{} was cancelled, by an operator or to rebuild a damaged replica. Its replicas \
-         are on {}. Run the command again once `raftline cluster health` prints `healthy`",
-        partition.partition,
-        output::brokers(&aim)
-    );
-    Ok(())
-}
-
-/// Returns true if exactly the desired brokers have replicas of the partition.
-pub(crate) fn has_arrived(partition: &PartitionInfo) -> bool {
-    !is_moving(partition) && partition.awaited.is_empty()
-}
-
-/// Returns true if replicas are being added or removed.
-pub(crate) fn is_moving(partition: &PartitionInfo) -> bool {
-    !(partition.adding.is_empty() && partition.removing.is_empty())
-}
-
 pub(super) async fn outcome(
     common: &GlobalOptions,
     admin: &Admin,
@@ -253,18 +208,3 @@ pub(super) async fn outcome(
 /// The interval for polling the progress of the move.
 const POLL: Duration = Duration::from_millis(200);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn move_is_not_done_while_a_broker_is_awaited_or_if_it_ended_elsewhere() {
-        let there = PartitionInfo::default()
-            .replicas(vec![1, 2])
-            .destination(vec![1, 2]);
-        assert!(has_arrived(&there) && check_destination("t", &there, &[2, 1]).is_ok());
-        assert!(check_destination("t", &there, &[1, 3]).is_err());
-        assert!(!has_arrived(&there.awaited(vec![2])));
-    }
-}

@@ -3,8 +3,8 @@
 use crate::support::failure::{Code, OrCode as _, fail, require};
 use crate::support::global_options::GlobalOptions;
 use crate::support::output::{self, table};
+use crate::support::partitions::offset_ranges;
 use crate::support::{input, time, timeouts};
-use crate::topics::partition::offset_ranges;
 use anyhow::Context as _;
 use clap::Args;
 use raftline_client::{Admin, StartAt, TopicPartition};

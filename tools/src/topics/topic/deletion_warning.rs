@@ -2,7 +2,7 @@
 
 use crate::support::clock::wall_ms;
 use crate::support::output::count;
-use crate::topics::partition::offset_ranges;
+use crate::support::partitions::offset_ranges;
 use raftline_client::{Admin, PartitionIndex, StartAt, Timestamp, TopicPartition};
 use raftline_proto::limits::FUTURE_MS_MAX;
 use raftline_shard::topic_configs::Settings;

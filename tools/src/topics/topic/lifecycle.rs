@@ -2,10 +2,10 @@
 
 use super::names::{self, TopicPatterns};
 use super::{CreateArgs, DeleteTopicsArgs, cap_warning};
-use crate::operations::cluster::ensure_formed;
 use crate::support::failure::{Code, require};
 use crate::support::global_options::GlobalOptions;
 use crate::support::output::{OutputFormat, note, print, print_json};
+use crate::support::snapshot::ensure_formed;
 use crate::support::{input, timeouts, units};
 use raftline_client::{Admin, AdminError, ErrorCode, NewTopic};
 use serde_json::{Value, json};

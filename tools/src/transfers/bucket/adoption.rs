@@ -1,11 +1,11 @@
 //! `raftline bucket adopt`.
 
 use super::losses_text;
+use crate::support::failure::verdict;
 use crate::support::global_options::GlobalOptions;
 use crate::support::output::{counted, printable};
 use crate::support::progress::Progress;
 use crate::transfers::backup;
-use crate::verdict;
 use anyhow::Context as _;
 use raftline_client::BackupCalls;
 use raftline_proto::backup_api as pb;

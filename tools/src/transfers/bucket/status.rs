@@ -1,9 +1,9 @@
 //! The progress of uploads, for `raftline bucket status`, `topic describe` and `explain`.
 
+use crate::support::failure::verdict;
 use crate::support::global_options::GlobalOptions;
 use crate::support::output::{bytes, count, counted, table};
 use crate::support::units::format_millis;
-use crate::verdict;
 use raftline_client::{Admin, BackupCalls};
 use raftline_proto::backup_api::{BucketPartition, BucketTopic, DescribeBucketRequest};
 use serde_json::{Value, json};

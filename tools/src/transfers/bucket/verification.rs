@@ -1,9 +1,9 @@
 //! `raftline bucket verify`.
 
+use crate::support::failure::verdict;
 use crate::support::global_options::GlobalOptions;
 use crate::support::output::{bytes, counted, printable};
 use crate::support::progress::Progress;
-use crate::verdict;
 use anyhow::Context as _;
 use raftline_client::BackupCalls;
 use raftline_proto::backup_api::{DamagedObject, VerifyBucketRequest, VerifyBucketResponse};

@@ -1,10 +1,10 @@
 //! `raftline link promote` and `failover`, which make linked topics writable.
 
-use super::{CutoverArgs, DRY_RUN, ENDING_WAIT, POLL_INTERVAL, counted, problems, status, verdict};
-use crate::support::failure::{Code, fail, require};
+use super::{CutoverArgs, DRY_RUN, ENDING_WAIT, POLL_INTERVAL, problems, status};
+use crate::support::failure::{Code, fail, require, verdict};
 use crate::support::global_options::GlobalOptions;
 use crate::support::input;
-use crate::support::output::{self, table};
+use crate::support::output::{self, counted, table};
 use crate::support::progress::Progress;
 use raftline_client::LinkCalls;
 use raftline_proto::link_api::{self as pb, CutoverState};

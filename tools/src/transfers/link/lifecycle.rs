@@ -1,10 +1,11 @@
 //! Checks, creates, updates, pauses, resumes and deletes links.
 
+use super::selection::Selection;
 use super::settings::{self, SettingsArgs, fact};
-use super::{DRY_RUN, Selection, counted, problems, verdict};
-use crate::support::failure::{Code, require};
+use super::{DRY_RUN, problems};
+use crate::support::failure::{Code, require, verdict};
 use crate::support::global_options::GlobalOptions;
-use crate::support::output::{self, table};
+use crate::support::output::{self, counted, table};
 use crate::support::progress::Progress;
 use anyhow::Context as _;
 use clap::Args;

@@ -1,12 +1,12 @@
 //! `raftline link reverse`, the only command that talks to both clusters.
 
 use super::settings::SettingsArgs;
-use super::{CutoverArgs, DRY_RUN, ENDING_WAIT, POLL_INTERVAL, counted, problems, status, verdict};
+use super::{CutoverArgs, DRY_RUN, ENDING_WAIT, POLL_INTERVAL, problems, status};
 use crate::cli::Cli;
 use crate::local::context;
-use crate::support::failure::{Code, fail, require};
+use crate::support::failure::{Code, fail, require, verdict};
 use crate::support::global_options::GlobalOptions;
-use crate::support::output;
+use crate::support::output::{self, counted};
 use crate::support::progress::Progress;
 use anyhow::Context as _;
 use clap::{Args, CommandFactory as _, FromArgMatches as _};

@@ -1,9 +1,10 @@
 //! `raftline link list` and `describe`.
 
+use super::problems;
+use super::selection::Selection;
 use super::settings::{self, fact};
-use super::{Selection, counted, problems};
 use crate::support::global_options::GlobalOptions;
-use crate::support::output::{self, OutputFormat, table};
+use crate::support::output::{self, OutputFormat, counted, table};
 use crate::support::{time, units};
 use raftline_client::{LinkCallError, LinkCalls};
 use raftline_proto::link_api::{self as pb, LinkState, PartitionState, TopicPhase};

@@ -1,9 +1,10 @@
 //! `raftline link verify`. The brokers compare the records, so none of them travels to this process.
 
-use super::{Selection, counted, problems, status, verdict};
-use crate::support::failure::{Code, require};
+use super::selection::Selection;
+use super::{problems, status};
+use crate::support::failure::{Code, require, verdict};
 use crate::support::global_options::GlobalOptions;
-use crate::support::output::{self, table};
+use crate::support::output::{self, counted, table};
 use crate::support::progress::Progress;
 use anyhow::Context as _;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};

@@ -7,15 +7,14 @@ mod plan;
 mod report;
 mod source;
 
+use super::bucket_args::BucketArgs;
 use super::{regions, start_lines, write_failure};
-use crate::operations::cluster::membership::print_outcome;
 use crate::operations::log::disk::ReadOnlyDisk;
 use crate::support::failure::{Code, fail, failure, require};
 use crate::support::global_options::GlobalOptions;
 use crate::support::progress::Progress;
 use crate::support::signals::StopSignals;
 use anyhow::Context;
-use clap::Args;
 use damage::Damage;
 use plan::Plans;
 use raftline_bucket::BucketLocation;
@@ -24,55 +23,12 @@ use raftline_proto::ids::{ClusterId, NodeId};
 use raftline_proto::limits::VOTERS_MAX;
 use raftline_proto::time::Timestamp;
 use raftline_shard::image::MetadataImage;
-use raftline_tiering::backup::BackupId;
 use report::{Repairs, Report};
 use source::Source;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
-
-/// The options of a restore from a bucket.
-#[derive(Clone, Debug, Args)]
-#[group(conflicts_with = "copies")]
-pub(super) struct BucketArgs {
-    /// Restore a backup from this bucket, which is the old brokers' --bucket. It is not modified.
-    #[arg(long, value_name = "URL", requires = "nodes")]
-    pub(super) from_bucket: Option<String>,
-    /// Node ids of the new brokers, such as 1,2,3. They need not match the old ones.
-    #[arg(long, value_name = "IDS", value_delimiter = ',', value_parser = clap::value_parser!(u32).range(1..))]
-    nodes: Vec<u32>,
-    /// Use the last backup at or before this time, such as 2026-11-22T08:30 (UTC) or -15m.
-    #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = crate::support::time::parse_flag)]
-    at: Option<i64>,
-    /// Use this backup, even if it is not consistent.
-    #[arg(long, value_name = "ID", conflicts_with = "at", value_parser = parse_backup_id)]
-    backup: Option<BackupId>,
-    /// Also consider backups that are not consistent.
-    #[arg(long)]
-    allow_inconsistent: bool,
-    /// Id of the old cluster, if the bucket has backups of several.
-    #[arg(long, value_name = "ID")]
-    source_cluster: Option<String>,
-    /// Restore this topic without its records. May be repeated, or list topics separated by commas.
-    #[arg(long, value_name = "TOPIC", value_delimiter = ',')]
-    exclude: Vec<String>,
-    /// Also download the old records of tiered topics, so that the new cluster can use another bucket.
-    #[arg(long)]
-    download_all: bool,
-    /// Source of the bucket's credentials. Required unless the bucket is a directory.
-    #[arg(long, value_name = "env|instance|FILE")]
-    bucket_credentials: Option<String>,
-    /// Address of the object store, if it is not the cloud provider's.
-    #[arg(long, value_name = "URL")]
-    bucket_endpoint: Option<String>,
-    /// Region of the bucket.
-    #[arg(long, value_name = "REGION")]
-    bucket_region: Option<String>,
-    /// CA certificates of the object store, to trust instead of the system's.
-    #[arg(long, value_name = "FILE")]
-    bucket_ca: Option<String>,
-}
 
 /// Restores into `to`. Without it, only prints the plan.
 pub(super) async fn run(
@@ -136,7 +92,7 @@ pub(super) async fn run(
         None => lines.push("Dry run: nothing was written".to_owned()),
     }
 
-    print_outcome(common, &report.document(), &lines.join("\n"))?;
+    common.print_outcome(&report.document(), &lines.join("\n"))?;
 
     let outcome = if to.is_some() {
         "The cluster was restored"
@@ -260,8 +216,4 @@ async fn write(
         .context("a Redis table's hash slots could not be checked")?;
     restore.write(to).map_err(write_failure)?;
     Ok(Repairs { aborted, missing })
-}
-
-fn parse_backup_id(text: &str) -> Result<BackupId, &'static str> {
-    BackupId::parse(text).ok_or("a backup's id consists of two numbers, such as 3-17")
 }

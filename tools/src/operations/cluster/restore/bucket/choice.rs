@@ -1,7 +1,7 @@
 //! Chooses the backup to restore.
 
-use super::BucketArgs;
 use super::source::{bucket_failure, retried};
+use crate::operations::cluster::restore::bucket_args::BucketArgs;
 use crate::support::failure::{Code, fail, require};
 use crate::support::time::format_time;
 use raftline_shard::image::MetadataImage;

@@ -1,9 +1,9 @@
 //! Decides which records of each partition are downloaded, and which stay in the bucket.
 
-use super::BucketArgs;
 use super::choice::Choice;
 use super::damage::Damage;
 use super::source::{OTHER_BACKUP, Source, bucket_failure, retried};
+use crate::operations::cluster::restore::bucket_args::BucketArgs;
 use crate::support::failure::{Code, fail, require};
 use anyhow::Context;
 use futures_util::{StreamExt, TryStreamExt, stream};

@@ -1,8 +1,8 @@
 //! Detects a partition move that cannot finish without the operator, so that the command stops waiting for it.
 
-use super::destination;
 use crate::support::failure::{Code, require};
 use crate::support::output;
+use crate::support::partitions::destination;
 use raftline_client::Admin;
 use raftline_client::descriptions::PartitionInfo;
 use raftline_proto::ids::NodeId;

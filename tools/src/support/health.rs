@@ -1,8 +1,7 @@
 //! The health of a cluster, as the CLI prints it. The rules are in [`findings`].
 
-use super::ClusterSnapshot;
+use crate::support::snapshot::ClusterSnapshot;
 use raftline_admin::findings::{self, Finding, Findings, messages};
-use raftline_client::descriptions::ReplicaStatus;
 
 /// The problems and warnings found in a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -15,9 +14,9 @@ pub struct Health {
 
 /// The health of a cluster or of a broker, ready to be printed.
 pub(crate) struct HealthReport {
-    pub(super) is_healthy: bool,
+    pub(crate) is_healthy: bool,
     pub(crate) text: String,
-    pub(super) document: serde_json::Value,
+    pub(crate) document: serde_json::Value,
 }
 
 impl Health {
@@ -54,11 +53,6 @@ impl Health {
             document,
         }
     }
-}
-
-pub(crate) fn replica(sight: &ClusterSnapshot, node: u32, group: u64) -> Option<&ReplicaStatus> {
-    let status = sight.nodes.get(&node)?.as_ref().ok()?;
-    status.replicas.iter().find(|it| it.group == group)
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@ use raftline_admin::findings::FindingCode;
 use raftline_client::AdminError;
 use raftline_client::descriptions::{
     AlarmStatus, BrokerInfo, ClusterMetadata, Condition, NodeStatus, PartitionInfo, PeerStatus,
-    TopicInfo,
+    ReplicaStatus, TopicInfo,
 };
 
 /// Builds a healthy cluster of three nodes and three partitions. Each node has all replicas and leads one partition.

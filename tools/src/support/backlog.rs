@@ -2,6 +2,7 @@
 
 pub use raftline_admin::findings::{Backlog, backlog_suffix};
 
+use crate::support::snapshot::query_nodes;
 use raftline_admin::findings;
 use raftline_client::Admin;
 use raftline_client::descriptions::{ClusterMetadata, PartitionInfo};
@@ -38,7 +39,7 @@ impl Backlogs {
             return Self::default();
         }
 
-        super::query_nodes(admin, metadata.clone(), Instant::now() + WAIT)
+        query_nodes(admin, metadata.clone(), Instant::now() + WAIT)
             .await
             .map(|sight| Self(findings::Backlogs::of(&sight.state())))
             .unwrap_or_default()
