@@ -323,13 +323,3 @@ impl ReplicaStatus {
         self.clone().convert()
     }
 }
-
-impl Convert<api::OpenTransaction> for super::OpenTransaction {
-    fn convert(self) -> api::OpenTransaction {
-        api::OpenTransaction {
-            producer_id: self.producer_id,
-            first_offset: self.first_offset,
-            age_ms: self.age_ms,
-        }
-    }
-}

@@ -44,7 +44,9 @@ received! {
         last_timestamp_ms: i64,
         open_transaction: Option<OpenTransaction>,
     }
+}
 
+exchanged! {
     /// A transaction that has records in a partition, but no marker yet.
     OpenTransaction = OpenTransaction {
         producer_id: u64,
