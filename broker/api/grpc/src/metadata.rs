@@ -4,17 +4,15 @@
 use super::consistency::await_consistency;
 use super::{Broker, errors, find_topic};
 use crate::limits;
+use raftline_admin::inspection::metadata;
 use raftline_admin::table::Call;
 use raftline_proto::access::{Operation, Resource};
 use raftline_proto::api::{
-    BrokerInfo, ConfigEntry, DescribeTopicReply, DescribeTopicRequest, Error, ErrorCode,
-    MetadataReply, MetadataRequest, PartitionInfo, TopicInfo,
+    ConfigEntry, DescribeTopicReply, DescribeTopicRequest, Error, ErrorCode, MetadataReply,
+    MetadataRequest, TopicInfo,
 };
-use raftline_proto::ids::{GroupId, PartitionIndex};
-use raftline_proto::metadata::PLAINTEXT;
-use raftline_services::replicas::replicas;
+use raftline_proto::ids::GroupId;
 use raftline_services::request::RequestContext;
-use raftline_shard::controller::broker_configs::{is_cordoned, leader_priority};
 use raftline_shard::controller::topic_names::check_topic_name;
 use raftline_shard::image::TopicImage;
 use raftline_shard::topic_configs::{CONFIG_KEYS, effective};
@@ -89,48 +87,10 @@ pub(crate) async fn metadata(
         }
     }
 
-    let image = broker.view.image();
-    let alive = broker.view.alive();
-    let own = broker.identity.node();
-    let voters = image
-        .metadata_voters
-        .as_ref()
-        .map_or_else(|| broker.identity.members(), |now| now.voters.clone());
-    let brokers = image.brokers.values().map(|record| BrokerInfo {
-        node: record.node.0,
-        grpc_address: record.grpc_address.clone(),
-        incarnation: record.incarnation.to_string(),
-        alive: record.node == own || alive.contains(&record.node),
-        kafka_address: record
-            .kafka
-            .get(PLAINTEXT)
-            .or_else(|| record.kafka.values().next())
-            .cloned(),
-        kafka_listeners: record.kafka.clone(),
-        rack: record.rack.clone(),
-        cordoned: is_cordoned(&image, record.node),
-        leader_priority: Some(leader_priority(&image, record.node)),
-        voter: voters.contains(&record.node),
-        machines: record.machines.iter().cloned().collect(),
-    });
-
     Ok(MetadataReply {
         applied,
         freshness: freshness.into(),
-        cluster_id: image
-            .cluster
-            .as_ref()
-            .map(|(id, _)| id.to_string())
-            .unwrap_or_default(),
-        cluster_name: broker.identity.cluster_name(),
-        brokers: brokers.collect(),
-        topics,
-        coordinator_node: broker
-            .view
-            .leader(GroupId::COORDINATOR)
-            .and_then(|leader| leader.leader)
-            .map(|node| node.0),
-        answering_node: own.0,
+        ..metadata::cluster(broker, topics)
     })
 }
 
@@ -171,51 +131,13 @@ pub(crate) async fn describe_topic(
 }
 
 fn topic_info(broker: &Broker, context: &RequestContext, topic: &TopicImage) -> TopicInfo {
-    let own = broker.identity.node();
-    let alive = broker.view.alive();
-    let partitions = topic.partitions.iter().zip(0..).map(|(record, partition)| {
-        let known = broker.view.leader(record.group);
-        let leader = known.and_then(|group| group.leader);
-
-        // Operators see a replica as in sync only if this broker has evidence, so a leader that seems down is ignored.
-        let heard = leader.filter(|node| *node == own || alive.contains(node));
-        let in_sync = replicas(&broker.view, (own, &alive), record, heard).in_sync;
-        PartitionInfo {
-            partition,
-            group: record.group.0,
-            replicas: record
-                .replicas
-                .iter()
-                .copied()
-                .chain(record.awaited())
-                .map(|node| node.0)
-                .collect(),
-            leader_node: leader.map(|node| node.0),
-            term: known.map_or(0, |group| group.term.0),
-            in_sync: in_sync.into_iter().map(|node| node.0).collect(),
-            change: record.changes.as_ref().map_or(0, |changes| changes.wish),
-            witnesses: record.witnesses().iter().map(|node| node.0).collect(),
-            pinned: topic.pinned.contains(&PartitionIndex(partition)),
-            destination: record
-                .destination()
-                .into_iter()
-                .map(|node| node.0)
-                .collect(),
-            adding: record.reported_adding().map(|node| node.0).collect(),
-            removing: record.reported_removing().map(|node| node.0).collect(),
-            awaited: record.awaited().map(|node| node.0).collect(),
-        }
-    });
-
     let mut configs = topic.configs.clone();
     let is_shown = shown_configs(broker, context, topic);
     configs.retain(|name, _| is_shown(name));
+
     TopicInfo {
-        name: topic.name.clone(),
-        id: topic.id.to_string(),
-        partitions: partitions.collect(),
-        error: None,
         configs,
+        ..metadata::topic(broker, topic)
     }
 }
 
