@@ -5,6 +5,7 @@ use raftline_coordinators::transactions::types::TransactionError;
 use raftline_proto::api::{self, Error, ErrorCode};
 use raftline_proto::batch::BatchError;
 use raftline_proto::ids::{GroupId, NodeId};
+use raftline_proto::queues;
 use raftline_services::admission::logins::LoginError;
 use raftline_services::admission::permissions::Denial;
 use raftline_services::broker::Broker;
@@ -49,8 +50,8 @@ pub trait ErrorReply {
 pub struct HasError;
 
 macro_rules! refusable {
-    ($($reply:ident)+) => {
-        $(impl ErrorReply for api::$reply {
+    ($package:ident: $($reply:ident)+) => {
+        $(impl ErrorReply for $package::$reply {
             #[allow(clippy::needless_update, reason = "some replies have nothing but an error")]
             fn refused(error: Error) -> Self {
                 Self { error: Some(error), ..Self::default() }
@@ -63,13 +64,15 @@ macro_rules! refusable {
     };
 }
 
-refusable!(AdminReply DescribeConsumerGroupReply ConsumerGroupHeartbeatReply CommitOffsetsReply FetchOffsetsReply DeleteOffsetsReply);
-refusable!(RegisterSchemaReply CheckSchemaReply GetSchemaReply ListSubjectsReply DeleteSchemaReply DescribeSubjectReply);
-refusable!(ListTableBindingsReply);
-refusable!(ListUsersReply ListAclsReply TestAclReply ListQuotasReply DeleteRecordsReply HoldHeartbeatReply);
-refusable!(TransactionReply ListTransactionsReply DescribeTransactionReply DescribeProducersReply LogLevelReply);
-refusable!(ListOffsetReply InitProducerReply CreateTopicReply DescribeTopicReply FinalizeUpgradeReply ListConsumerGroupsReply TraceProduceReply);
-refusable!(ProduceAtReply);
+refusable! {
+    api: AdminReply CheckSchemaReply CommitOffsetsReply ConsumerGroupHeartbeatReply CreateTopicReply DeleteOffsetsReply
+    DeleteRecordsReply DeleteSchemaReply DescribeConsumerGroupReply DescribeProducersReply DescribeSubjectReply
+    DescribeTopicReply DescribeTransactionReply FetchOffsetsReply FinalizeUpgradeReply GetSchemaReply HoldHeartbeatReply
+    InitProducerReply ListAclsReply ListConsumerGroupsReply ListOffsetReply ListQuotasReply ListSubjectsReply
+    ListTableBindingsReply ListTransactionsReply ListUsersReply LogLevelReply ProduceAtReply RegisterSchemaReply
+    TestAclReply TraceProduceReply TransactionReply
+}
+refusable!(queues: DescribeGroupConfigsReply DescribeShareGroupReply ListShareGroupsReply ShareGroupHeartbeatReply);
 
 /// Converts an ACL denial to the value for a reply's `error` field.
 pub fn not_authorized(Denial(why): Denial) -> Error {

@@ -36,7 +36,7 @@ mod table_body;
 mod transaction_admin;
 mod transactions;
 
-pub use routes::{routes, rows};
+pub use routes::routes;
 
 use raftline_admin::api_errors::{self as errors, find_group, find_topic, hosted_group};
 use raftline_services::broker::Broker;

@@ -18,6 +18,7 @@ use raftline_proto::limits::MESSAGE_BYTES_MAX;
 use raftline_proto::link_api::links_server::LinksServer;
 use raftline_proto::peer::forwarding_server::ForwardingServer;
 use raftline_proto::peer::peer_server::PeerServer;
+use raftline_proto::queues::queues_server::QueuesServer;
 use std::sync::Arc;
 use tonic::body::Body;
 use tonic::codegen::http;
@@ -55,7 +56,7 @@ pub fn routes(admin: &Arc<Admin>, peers: PeerService) -> Routes {
         .add_service(from_table::<BalancerServer<()>>(admin, &[]))
         .add_service(from_table::<BrokerServer<()>>(admin, &service::METHODS))
         .add_service(from_table::<LinksServer<()>>(admin, &[]))
-        .add_service(queues::service(broker))
+        .add_service(from_table::<QueuesServer<()>>(admin, &queues::METHODS))
         .add_service(redis::service(broker))
         .add_service(GatedService::for_clients(health, broker, &STANDARD_METHODS))
         .add_service(GatedService::for_clients(logins, broker, &STANDARD_METHODS))
@@ -69,8 +70,9 @@ pub fn routes(admin: &Arc<Admin>, peers: PeerService) -> Routes {
 }
 
 /// Returns the rows of all tables of operations.
-pub fn rows() -> impl Iterator<Item = &'static Row> {
-    raftline_admin::operations::rows().chain(client_operations::ROWS.iter().copied())
+fn rows() -> impl Iterator<Item = &'static Row> {
+    let own = client_operations::ROWS.iter().chain(queues::ROWS);
+    raftline_admin::operations::rows().chain(own.copied())
 }
 
 /// Returns the service with the name of `S`, whose methods are its rows and the `special` ones of [`BrokerService`].
@@ -108,6 +110,8 @@ mod tests {
             include_str!("../../../../proto/proto/backups.proto"),
             include_str!("../../../../proto/proto/balancer.proto"),
             include_str!("../../../../proto/proto/links.proto"),
+            include_str!("../../../../proto/proto/queues.proto"),
+            include_str!("../../../../proto/proto/redis.proto"),
         ];
         let described: BTreeSet<&str> = files
             .iter()
@@ -117,6 +121,8 @@ mod tests {
 
         let mut served: Vec<&str> = rows().map(|row| row.method).collect();
         served.extend(service::METHODS.map(|(name, ..)| name));
+        served.extend(queues::METHODS.map(|(name, ..)| name));
+        served.extend(redis::METHODS.map(|(name, ..)| name));
         served.push("Authenticate");
         served.sort_unstable();
 

@@ -4,9 +4,10 @@
 use crate::errors::{self, ErrorReply};
 use crate::fetch_body::FetchBody;
 use crate::message_reader::ReaderExtension;
+use crate::method_rules::CONSUME_QUEUE;
 use crate::middleware::{self, ResponseFuture, context};
 use crate::operations::server;
-use crate::{ReplyStream, fetch, groups, metadata, produce};
+use crate::{ReplyStream, fetch, groups, metadata, produce, queues};
 use futures_util::FutureExt as _;
 use raftline_admin::permissions::RequiresPermissions;
 use raftline_peer::forwarding::{CLIENT_HOST, FORWARDED_HEADER};
@@ -37,11 +38,18 @@ pub(crate) const METHODS: [(&str, Work, RequiredPermission); 6] = [
 pub(crate) struct BrokerService(pub(crate) Arc<Broker>);
 
 impl BrokerService {
-    /// Serves a request for one of [`METHODS`].
+    /// Serves a request for one of [`METHODS`] or [`queues::METHODS`].
     pub(crate) fn serve(self, method: &str, request: http::Request<Body>) -> ResponseFuture {
         match method {
             "Produce" => Box::pin(async move {
                 let handler = service_fn(move |request| self.clone().produce(request));
+                Ok(server(ProstCodec::default())
+                    .streaming(handler, request)
+                    .await)
+            }),
+            CONSUME_QUEUE => Box::pin(async move {
+                let handler =
+                    service_fn(move |request| queues::consume(Arc::clone(&self.0), request));
                 Ok(server(ProstCodec::default())
                     .streaming(handler, request)
                     .await)
@@ -167,9 +175,8 @@ impl BrokerService {
     ) -> Result<Response<pb::ConsumerGroupHeartbeatReply>, Status> {
         let context = self.authorize(&request)?;
         let host = self.client_host(&request).unwrap_or_else(|| context.host());
-        Ok(respond_with_result(
-            groups::consumer_group_heartbeat(&self.0, &context, request.into_inner(), host).await,
-        ))
+        let reply = groups::consumer_group_heartbeat(&self.0, &context, request.into_inner(), host);
+        Ok(respond(reply.await.unwrap_or_else(ErrorReply::refused)))
     }
 
     /// Checks that the client has permission for every resource that the request names, and returns the request's
@@ -201,11 +208,6 @@ impl BrokerService {
             .filter(|_| self.is_forwarded(request))?;
         told.to_str().ok().map(str::to_owned)
     }
-}
-
-/// Wraps a result in a response. An error becomes a reply with its `error` field set.
-pub(crate) fn respond_with_result<R: ErrorReply>(decided: Result<R, pb::Error>) -> Response<R> {
-    respond(decided.unwrap_or_else(R::refused))
 }
 
 fn respond<R: ErrorReply>(reply: R) -> Response<R> {

@@ -1,21 +1,21 @@
-//! The heartbeats of share groups, and the requests of operators. The caller has checked their permissions.
+//! The heartbeats of share groups, and the requests of operators. The dispatcher has checked their permissions.
 
 use super::share_error;
 use crate::errors::{self, PartitionName};
 use crate::find_topic;
-use raftline_proto::api::{ConfigEntry, Error, ErrorCode};
+use raftline_admin::table::Call;
+use raftline_proto::api::{AdminReply, ConfigEntry, Error, ErrorCode};
 use raftline_proto::queues as pb;
 use raftline_proto::shares::{Code, Failure, Heartbeat, Partition, Subscription};
-use raftline_services::broker::Broker;
 use raftline_services::cluster::configs::{ConfigChange, ConfigOwner};
-use raftline_services::request::RequestContext;
 use raftline_services::shares::GroupConfigError;
 use raftline_shard::controller::group_configs::{GROUP_CONFIG_KEYS, known_keys};
 use raftline_shard::topic_configs::effective;
 
 pub(super) async fn heartbeat(
-    broker: &Broker,
-    context: &RequestContext,
+    Call {
+        broker, context, ..
+    }: Call<'_>,
     request: pb::ShareGroupHeartbeatRequest,
 ) -> Result<pb::ShareGroupHeartbeatReply, Error> {
     let heartbeat = Heartbeat {
@@ -68,8 +68,10 @@ pub(super) async fn heartbeat(
 }
 
 pub(super) async fn list(
-    broker: &Broker,
-    context: &RequestContext,
+    Call {
+        broker, context, ..
+    }: Call<'_>,
+    _: pb::ListShareGroupsRequest,
 ) -> Result<pb::ListShareGroupsReply, Error> {
     let groups = broker.shares.list().await.map_err(share_error)?.into_iter();
     let groups = groups.filter(|listing| broker.admission.may_see_group(context, &listing.group));
@@ -84,11 +86,13 @@ pub(super) async fn list(
 }
 
 pub(super) async fn describe(
-    broker: &Broker,
-    context: &RequestContext,
-    group: &str,
+    Call {
+        broker, context, ..
+    }: Call<'_>,
+    request: pb::DescribeShareGroupRequest,
 ) -> Result<pb::DescribeShareGroupReply, Error> {
-    let description = broker.shares.describe(group).await.map_err(share_error)?;
+    let description = broker.shares.describe(&request.group).await;
+    let description = description.map_err(share_error)?;
     let statuses = broker.shares.statuses(&description).await;
     let now = broker.clock.now().wall;
     let is_shown = |topic: &str| broker.admission.may_see_topic(context, topic);
@@ -130,9 +134,9 @@ pub(super) async fn describe(
 }
 
 pub(super) async fn reset(
-    broker: &Broker,
+    Call { broker, .. }: Call<'_>,
     request: pb::ResetShareGroupRequest,
-) -> Result<(), Error> {
+) -> Result<AdminReply, Error> {
     let invalid = |why: &str| errors::error(ErrorCode::InvalidRequest, why);
     let mut starts = Vec::with_capacity(request.offsets.len());
     for pb::StartOffset {
@@ -156,30 +160,40 @@ pub(super) async fn reset(
     }
 
     // Without offsets, this only creates the group, which `raftline share create` relies on.
-    broker
-        .shares
-        .reset(&request.group, &starts)
-        .await
-        .map_err(creation_error)
+    let reset = broker.shares.reset(&request.group, &starts).await;
+    reset.map_err(creation_error)?;
+    Ok(AdminReply::default())
 }
 
 pub(super) async fn delete_offsets(
-    broker: &Broker,
+    Call { broker, .. }: Call<'_>,
     request: pb::DeleteShareGroupOffsetsRequest,
-) -> Result<(), Error> {
-    request
-        .topics
-        .iter()
-        .try_for_each(|name| find_topic(broker, name).map(drop))?;
-    broker
+) -> Result<AdminReply, Error> {
+    for name in &request.topics {
+        find_topic(broker, name)?;
+    }
+
+    let deletion = broker
         .shares
-        .delete_offsets(&request.group, &request.topics)
-        .await
-        .map_err(share_error)
+        .delete_offsets(&request.group, &request.topics);
+    deletion.await.map_err(share_error)?;
+    Ok(AdminReply::default())
 }
 
-pub(super) fn describe_configs(broker: &Broker, group: &str) -> pb::DescribeGroupConfigsReply {
-    let set = broker.cluster.configs_set(ConfigOwner::Group(group));
+pub(super) async fn delete(
+    Call { broker, .. }: Call<'_>,
+    request: pb::DeleteShareGroupRequest,
+) -> Result<AdminReply, Error> {
+    let deleted = broker.shares.delete(&request.group).await;
+    deleted.map_err(share_error)?;
+    Ok(AdminReply::default())
+}
+
+pub(super) async fn describe_configs(
+    Call { broker, .. }: Call<'_>,
+    pb::DescribeGroupConfigsRequest { group }: pb::DescribeGroupConfigsRequest,
+) -> pb::DescribeGroupConfigsReply {
+    let set = broker.cluster.configs_set(ConfigOwner::Group(&group));
     let keys =
         known_keys().filter(|key| GROUP_CONFIG_KEYS.contains(key) || set.contains_key(key.name));
     let configs = keys.map(|key| ConfigEntry {
@@ -197,10 +211,11 @@ pub(super) fn describe_configs(broker: &Broker, group: &str) -> pb::DescribeGrou
 }
 
 pub(super) async fn alter_configs(
-    broker: &Broker,
-    context: &RequestContext,
+    Call {
+        broker, context, ..
+    }: Call<'_>,
     pb::AlterGroupConfigsRequest { group, set, reset }: pb::AlterGroupConfigsRequest,
-) -> Result<(), Error> {
+) -> Result<AdminReply, Error> {
     let set = set
         .into_iter()
         .map(|(name, value)| (name, ConfigChange::Set(value)));
@@ -215,7 +230,8 @@ pub(super) async fn alter_configs(
     altered.map_err(|error| match error {
         GroupConfigError::Denied(denial) => errors::not_authorized(denial),
         GroupConfigError::Refused(why) => errors::no_topic(&group, why),
-    })
+    })?;
+    Ok(AdminReply::default())
 }
 
 /// Converts the error of a request that creates its group. Such a group is not found only if its id is taken.
