@@ -15,7 +15,6 @@ mod warnings;
 
 pub(crate) use descriptions::hide_topics;
 pub(crate) use requests::changed_fields;
-pub use warnings::BalancerWarning;
 
 use actions::ActionCounts;
 use driver::Driver;

@@ -64,11 +64,11 @@ impl OperationError {
     }
 
     pub(crate) fn no_controller() -> Self {
-    Self::Unavailable(
+        Self::Unavailable(
         "the cluster has no controller. Try again, and run `raftline cluster health` if this persists"
             .to_owned(),
     )
-}
+    }
 
     pub(crate) const fn is_temporary(&self) -> bool {
         matches!(self, Self::Unavailable(_))

@@ -4,11 +4,10 @@
 pub use raftline_engine::view::TROUBLE_KEPT;
 pub use raftline_services::machines::monitor::MachineProblem;
 
-use crate::balancer::{BalancerService, BalancerWarning};
+use crate::balancer::BalancerService;
 use crate::findings::wording::abbreviate;
 use crate::limits::MACHINE_CHECK_INTERVAL;
-use crate::links::Links;
-use crate::links::warnings::{self, LinkWarning};
+use crate::links::{Links, warnings};
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use raftline_common::clock::Clock;
@@ -17,6 +16,7 @@ use raftline_engine::view::NodeView;
 use raftline_executor::machine_log::stores_records;
 use raftline_identity::Identity;
 use raftline_machines::runtime::LoadProgress;
+use raftline_proto::api::{BalancerWarning, LinkWarning};
 use raftline_proto::ids::{GroupId, NodeId, Offset};
 use raftline_proto::metadata::PartitionRecord;
 use raftline_services::audit::AuditLog;
@@ -27,7 +27,6 @@ use raftline_services::machines::monitor::MachineMonitor;
 use raftline_services::replicas::{ReplicaQueries, ReplicaReport};
 use raftline_services::tables::Tables;
 use raftline_services::tiering::Tiering;
-use raftline_services::tiering::warnings::BucketWarning;
 use raftline_shard::controller::internal_topics::AUDIT;
 use raftline_shard::limits::ACCESS_LEVEL;
 use std::collections::{BTreeMap, BTreeSet};
@@ -224,11 +223,6 @@ impl Health {
     /// Returns the warnings about cluster links, which [`Health::warnings`] does not include.
     pub fn link_warnings(&self) -> Vec<LinkWarning> {
         warnings::of(&self.links.summary(None), self.clock.now().wall)
-    }
-
-    /// Returns the warnings about the bucket and backups, which [`Health::warnings`] does not include.
-    pub fn bucket_warnings(&self) -> Vec<BucketWarning> {
-        self.tiering.warnings()
     }
 
     /// Returns the balancer's warnings, which [`Health::warnings`] does not include. Only the controller has any.

@@ -156,22 +156,12 @@ impl BalancerService {
 
 /// Returns the fields that a request sets, for the audit log.
 pub(crate) fn changed_fields(request: &api::ConfigureRequest) -> Value {
-    let fields = [
-        ("automatic", json!(request.automatic)),
-        ("report_interval_ms", json!(request.report_interval_ms)),
-        ("replace_after_ms", json!(request.replace_after_ms)),
-        ("cooldown_ms", json!(request.cooldown_ms)),
-        ("usage_percent_max", json!(request.usage_percent_max)),
-        ("traffic_min", json!(request.traffic_min)),
-        ("copies_per_broker", json!(request.copies_per_broker)),
-        ("mark_drained", json!(request.mark_drained)),
-        ("unmark_drained", json!(request.unmark_drained)),
-    ];
+    let mut changes = json!(request);
+    if let Value::Object(fields) = &mut changes {
+        fields.retain(|_, value| !value.is_null());
+    }
 
-    fields
-        .into_iter()
-        .filter(|(_, value)| !value.is_null())
-        .collect()
+    changes
 }
 
 /// Applies a request to the state. The controller validates the result.

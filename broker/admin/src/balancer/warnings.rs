@@ -4,18 +4,9 @@ use super::descriptions::cause_code;
 use super::{BalancerService, texts};
 use raftline_balancer::plan::Obstacle;
 use raftline_balancer::status::{Pause, Status};
+use raftline_proto::api::BalancerWarning;
 use raftline_proto::balancer::BalancerState;
 use std::collections::BTreeMap;
-
-/// A problem that the balancer cannot solve.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct BalancerWarning {
-    /// `paused`, `stuck_replicas`, `full_disk` or `full_memory`.
-    pub kind: &'static str,
-    pub message: String,
-    /// The number of affected partitions, or 0 if the warning is not about particular ones.
-    pub partitions: u64,
-}
 
 impl BalancerService {
     /// Returns the warnings about the whole cluster. Only the controller has any.
@@ -51,9 +42,9 @@ fn warnings(state: &BalancerState, status: &Status) -> Vec<BalancerWarning> {
     }
 
     let mut warnings = Vec::new();
-    let mut warn = |kind, message, partitions| {
+    let mut warn = |kind: &str, message, partitions| {
         warnings.push(BalancerWarning {
-            kind,
+            kind: kind.to_owned(),
             message,
             partitions,
         })
@@ -156,7 +147,7 @@ mod tests {
         );
         let kinds: Vec<_> = found
             .iter()
-            .map(|warning| (warning.kind, warning.partitions))
+            .map(|warning| (warning.kind.as_str(), warning.partitions))
             .collect();
         assert_eq!(kinds, [("stuck_replicas", 500), ("full_disk", 0)]);
     }

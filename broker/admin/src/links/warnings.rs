@@ -2,20 +2,9 @@
 
 use super::report::{BrokerLinks, Severity};
 use super::status::{CopyState, PartitionStatus};
+use raftline_proto::api::LinkWarning;
 use raftline_proto::time::Timestamp;
 use std::collections::BTreeMap;
-
-/// A warning about the part of a link that this broker runs.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct LinkWarning {
-    pub link: String,
-    /// `stopped`, `failing` or `lagging`.
-    pub kind: &'static str,
-    /// The cause and the next step.
-    pub message: String,
-    /// The number of affected partitions, or 0 if the warning is about the link's metadata.
-    pub partitions: u64,
-}
 
 /// Returns at most four warnings for each link, however many partitions are affected.
 pub(crate) fn of(links: &BrokerLinks, now: Timestamp) -> Vec<LinkWarning> {
@@ -38,7 +27,7 @@ pub(crate) fn of(links: &BrokerLinks, now: Timestamp) -> Vec<LinkWarning> {
 
         warnings.push(LinkWarning {
             link: link.clone(),
-            kind,
+            kind: kind.to_owned(),
             message: format!("link {link} {text}{others}"),
             partitions,
         });
@@ -65,7 +54,7 @@ pub(crate) fn of(links: &BrokerLinks, now: Timestamp) -> Vec<LinkWarning> {
 
         warnings.push(LinkWarning {
             link: link.clone(),
-            kind: "failing",
+            kind: "failing".to_owned(),
             message,
             partitions: 0,
         });
@@ -144,7 +133,7 @@ const LAG_SECONDS_MAX: u64 = 60;
 mod tests {
     use super::*;
 
-    fn warnings_at(now_ms: i64, state: &CopyState) -> Vec<(&'static str, u64)> {
+    fn warnings_at(now_ms: i64, state: &CopyState) -> Vec<(String, u64)> {
         let status = |partition: u32| PartitionStatus {
             link: "old".into(),
             topic: "orders".into(),
@@ -165,7 +154,7 @@ mod tests {
         };
 
         of(&links, Timestamp(now_ms))
-            .iter()
+            .into_iter()
             .map(|warning| (warning.kind, warning.partitions))
             .collect()
     }
@@ -176,7 +165,10 @@ mod tests {
             message: "connection refused".into(),
         };
 
-        assert_eq!(warnings_at(90_000, &retrying), [("failing", 1000)]);
+        assert_eq!(
+            warnings_at(90_000, &retrying),
+            [("failing".to_owned(), 1000)]
+        );
     }
 
     #[test]
@@ -185,11 +177,9 @@ mod tests {
             aborted_transactions: 0,
         };
 
-        assert_eq!(
-            warnings_at(61_000, &CopyState::Copying),
-            [("lagging", 1000)]
-        );
-        assert_eq!(warnings_at(61_000, &CopyState::Paused), [("lagging", 1000)]);
+        let lagging = [("lagging".to_owned(), 1000)];
+        assert_eq!(warnings_at(61_000, &CopyState::Copying), lagging);
+        assert_eq!(warnings_at(61_000, &CopyState::Paused), lagging);
         assert!(warnings_at(60_000, &CopyState::Copying).is_empty());
         assert!(warnings_at(-90_000, &CopyState::Copying).is_empty());
         assert!(warnings_at(61_000, &closed).is_empty());

@@ -37,7 +37,7 @@ crate::operations! {
     ConfigureBackups(ConfigureBackupsRequest) -> BackupSettings:
         Alter, OnCluster(Alter), Controller, |call, request| call.admin.backups.configure(request),
         check require_bucket,
-        audit "configure-backups" settings;
+        audit "configure-backups" |request| on_cluster(json!(request));
     AdoptBucket(AdoptBucketRequest) -> AdoptBucketResponse:
         Alter, OnCluster(Alter), Controller, |call, request| call.admin.backups.adopt(request),
         check require_bucket,
@@ -69,13 +69,4 @@ fn when(is_first_call: bool) -> AuditSubject {
     } else {
         None
     }
-}
-
-fn settings(request: &pb::ConfigureBackupsRequest) -> AuditSubject {
-    on_cluster(json!({
-        "all_topics": request.all_topics,
-        "interval_ms": request.interval_ms,
-        "retention_ms": request.retention_ms,
-        "reset": request.reset,
-    }))
 }

@@ -7,9 +7,9 @@ use crate::limits;
 use crate::table::Call;
 use raftline_proto::api::OpenTransaction;
 use raftline_proto::api::{
-    AdminReply, AlarmStatus, BalancerWarning, BucketWarning, Condition, Dropped, Error, ErrorCode,
-    FollowerStatus, LinkWarning, NodeHealth, NodeStatusReply, NodeStatusRequest, PeerStatus,
-    ReplicaStatus, Spent, TransferRequest,
+    AdminReply, AlarmStatus, BucketWarning, Condition, Dropped, Error, ErrorCode, FollowerStatus,
+    NodeHealth, NodeStatusReply, NodeStatusRequest, PeerStatus, ReplicaStatus, Spent,
+    TransferRequest,
 };
 use raftline_proto::ids::{GroupId, NodeId};
 use raftline_proto::ids::{Offset, ProducerId};
@@ -174,9 +174,9 @@ fn status(
             not_live: health.not_live(),
             not_ready: health.not_ready(),
             warnings: health.warnings(),
-            link_warnings: link_warnings(health),
-            bucket_warnings: bucket_warnings(health),
-            balancer_warnings: balancer_warnings(health),
+            link_warnings: health.link_warnings(),
+            bucket_warnings: bucket_warnings(broker),
+            balancer_warnings: health.balancer_warnings(),
             not_safe_to_stop,
         }),
         spent: Some(Spent {
@@ -190,36 +190,11 @@ fn status(
     }
 }
 
-fn balancer_warnings(health: &Health) -> Vec<BalancerWarning> {
-    health
-        .balancer_warnings()
-        .into_iter()
-        .map(|warning| BalancerWarning {
-            kind: warning.kind.to_owned(),
-            message: warning.message,
-            partitions: warning.partitions,
-        })
-        .collect()
-}
-
-fn bucket_warnings(health: &Health) -> Vec<BucketWarning> {
-    health
-        .bucket_warnings()
+fn bucket_warnings(broker: &Broker) -> Vec<BucketWarning> {
+    let warnings = broker.tiering.warnings();
+    warnings
         .into_iter()
         .map(|warning| BucketWarning {
-            kind: warning.kind.to_owned(),
-            message: warning.message,
-            partitions: warning.partitions,
-        })
-        .collect()
-}
-
-fn link_warnings(health: &Health) -> Vec<LinkWarning> {
-    health
-        .link_warnings()
-        .into_iter()
-        .map(|warning| LinkWarning {
-            link: warning.link,
             kind: warning.kind.to_owned(),
             message: warning.message,
             partitions: warning.partitions,
