@@ -100,7 +100,7 @@ fn parse(matches: &ArgMatches) -> anyhow::Result<Cli> {
         return Ok(cli);
     }
 
-    let Some(grammar) = context::command_with_defaults(&cli.common, matches)? else {
+    let Some(grammar) = context::command_with_defaults(Cli::command, &cli.common, matches)? else {
         return Ok(cli);
     };
 
@@ -179,7 +179,9 @@ async fn dispatch(
             context::run(&common, command, matches).map(|()| ExitCode::SUCCESS)
         }
         Command::Dev(args) => dev::run(&common, args).await.map(|()| ExitCode::SUCCESS),
-        Command::Generate(command) => generate::run(command).map(|()| ExitCode::SUCCESS),
+        Command::Generate(command) => {
+            generate::run(command, &Cli::command()).map(|()| ExitCode::SUCCESS)
+        }
         Command::Log(command) => log::run(&common, command),
         Command::Broker(_) => unreachable!("the broker command runs before the runtime is created"),
     }

@@ -1,14 +1,13 @@
 //! `raftline context`: saves a cluster's address and login settings under a name, like a kubectl context. A context
 //! holds the paths of credential files, but no secrets.
 
-use crate::cli::Cli;
 use crate::support::failure::{Code, OrCode as _, failure, require};
 use crate::support::global_options::GlobalOptions;
 use crate::support::login::LoginArgs;
 use crate::support::output::{note, table};
 use anyhow::Context as _;
 use clap::parser::ValueSource;
-use clap::{ArgMatches, Args as _, CommandFactory as _, Subcommand};
+use clap::{ArgMatches, Args as _, Subcommand};
 use raftline_security::{files, text};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -192,6 +191,7 @@ pub fn run(
 /// # Errors
 /// The context does not exist, or the file cannot be read.
 pub fn command_with_defaults(
+    new_grammar: fn() -> clap::Command,
     common: &GlobalOptions,
     matches: &ArgMatches,
 ) -> anyhow::Result<Option<clap::Command>> {
@@ -215,7 +215,7 @@ pub fn command_with_defaults(
     };
 
     let flags = file.find(&name)?;
-    let mut grammar = Cli::command();
+    let mut grammar = new_grammar();
     if source("token_file") == ValueSource::CommandLine {
         // The saved username would take precedence over the token.
         flags.remove("username");

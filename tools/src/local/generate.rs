@@ -5,10 +5,9 @@ mod alerts;
 mod config;
 mod dashboard;
 
-use crate::cli::Cli;
 use crate::support::output::print;
 use anyhow::Context as _;
-use clap::{CommandFactory as _, Subcommand, ValueEnum};
+use clap::{Subcommand, ValueEnum};
 use std::path::PathBuf;
 
 /// The subcommands of `raftline generate`. None needs a cluster.
@@ -52,9 +51,9 @@ pub enum Program {
 }
 
 impl Program {
-    fn grammar(self) -> clap::Command {
+    fn grammar(self, cli: &clap::Command) -> clap::Command {
         match self {
-            Self::Raftline => Cli::command(),
+            Self::Raftline => cli.clone(),
             Self::Raftlined => {
                 raftline_broker::config::command("raftlined").version(raftline_broker::VERSION)
             }
@@ -62,11 +61,11 @@ impl Program {
     }
 }
 
-/// Prints or writes the generated files.
+/// Prints or writes the generated files. `cli` is the definition of the `raftline` command.
 ///
 /// # Errors
 /// The output cannot be written.
-pub fn run(command: GenerateCommand) -> anyhow::Result<()> {
+pub fn run(command: GenerateCommand, cli: &clap::Command) -> anyhow::Result<()> {
     let text = match command {
         GenerateCommand::Alerts { job } => alerts::rules(&job),
         GenerateCommand::Runbook => alerts::runbook(),
@@ -74,14 +73,14 @@ pub fn run(command: GenerateCommand) -> anyhow::Result<()> {
         GenerateCommand::Config => config::sample(),
         GenerateCommand::ConfigReference => config::reference(),
         GenerateCommand::Completions { shell, program } => {
-            let mut grammar = program.grammar();
+            let mut grammar = program.grammar(cli);
             let mut script = Vec::new();
             let name = grammar.get_name().to_owned();
             clap_complete::generate(shell, &mut grammar, name, &mut script);
             String::from_utf8(script)?
         }
         GenerateCommand::Man { out } => {
-            let write = |program: &Program| clap_mangen::generate_to(program.grammar(), &out);
+            let write = |program: &Program| clap_mangen::generate_to(program.grammar(cli), &out);
             let written = std::fs::create_dir_all(&out)
                 .and_then(|()| Program::value_variants().iter().try_for_each(write));
             return written.with_context(|| format!("cannot write to {}", out.display()));

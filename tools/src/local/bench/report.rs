@@ -254,11 +254,13 @@ pub fn progress(time: Duration) -> Option<ProgressBar> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use clap::Parser as _;
+    use clap::{Args as _, FromArgMatches as _};
 
     #[test]
     fn run_with_failed_records_is_an_error() {
-        let common = crate::cli::Cli::parse_from(["raftline", "bench", "produce"]).common;
+        let grammar = GlobalOptions::augment_args(clap::Command::new("raftline"));
+        let common =
+            GlobalOptions::from_arg_matches(&grammar.get_matches_from(["raftline"])).unwrap();
         let mut measured = BenchResult {
             records: 9,
             bytes: 9,

@@ -2,14 +2,13 @@
 
 use super::settings::SettingsArgs;
 use super::{CutoverArgs, DRY_RUN, ENDING_WAIT, POLL_INTERVAL, problems, status};
-use crate::cli::Cli;
 use crate::local::context;
 use crate::support::failure::{Code, fail, require, verdict};
 use crate::support::global_options::GlobalOptions;
 use crate::support::output::{self, counted};
 use crate::support::progress::Progress;
 use anyhow::Context as _;
-use clap::{Args, CommandFactory as _, FromArgMatches as _};
+use clap::{Args, FromArgMatches as _};
 use raftline_client::Admin;
 use raftline_proto::link_api::{self as pb, CutoverState, TopicPhase};
 use serde_json::json;
@@ -145,18 +144,19 @@ async fn plan(admin: &Admin, args: ReverseArgs) -> anyhow::Result<pb::ReverseLin
 /// Returns the options that `raftline --context NAME` would use, with this command's timeout.
 fn options_of_context(common: &GlobalOptions, name: &str) -> anyhow::Result<GlobalOptions> {
     let flag = format!("--context={name}");
-    let line = ["raftline", flag.as_str(), "link", "list"];
-    let matches = Cli::command().try_get_matches_from(line)?;
-    let bare = Cli::from_arg_matches(&matches)?.common;
+    let line = ["raftline", flag.as_str()];
+    let new_grammar = || GlobalOptions::augment_args(clap::Command::new("raftline"));
+    let matches = new_grammar().try_get_matches_from(line)?;
+    let bare = GlobalOptions::from_arg_matches(&matches)?;
 
-    let Some(grammar) = context::command_with_defaults(&bare, &matches)? else {
+    let Some(grammar) = context::command_with_defaults(new_grammar, &bare, &matches)? else {
         fail!(
             Code::NotFound,
             "context `{name}` does not exist: see `raftline context list`"
         );
     };
 
-    let mut options = Cli::from_arg_matches(&grammar.try_get_matches_from(line)?)?.common;
+    let mut options = GlobalOptions::from_arg_matches(&grammar.try_get_matches_from(line)?)?;
     options.login.is_from_context = true;
     options.timeout = common.timeout;
 
