@@ -7,7 +7,7 @@ pub(crate) mod offsets;
 use crate::support::failure::{Code, fail};
 use crate::support::global_options::GlobalOptions;
 
-use crate::support::output::{self, OutputFormat, print, print_json, table};
+use crate::support::output::{self, table};
 use crate::support::snapshot::ensure_formed;
 use clap::{Args, Subcommand};
 use raftline_client::descriptions::{ConsumerGroupInfo, ConsumerGroupMember};
@@ -167,20 +167,15 @@ async fn describe_each(
 
 async fn describe(common: &GlobalOptions, admin: &Admin, group: &str) -> anyhow::Result<()> {
     let described = admin.describe_group(group).await?;
-    match common.output {
-        OutputFormat::Json => Ok(print_json(&describe_json(&described))?),
-        OutputFormat::Text => Ok(print(&describe_text(&described))?),
-    }
+    common.print(&describe_text(&described), &describe_json(&described))
 }
 
 async fn delete(common: &GlobalOptions, admin: &Admin, args: DeleteArgs) -> anyhow::Result<()> {
     let DeleteArgs { group, topic } = args;
     let Some(topic) = topic else {
         admin.delete_group(&group).await?;
-        return match common.output {
-            OutputFormat::Json => Ok(print_json(&json!({ "group": group, "deleted": true }))?),
-            OutputFormat::Text => Ok(print(&format!("Deleted group {group}\n"))?),
-        };
+        let document = json!({ "group": group, "deleted": true });
+        return common.print(&format!("Deleted group {group}\n"), &document);
     };
 
     admin.group_members(&group).await?;
@@ -199,16 +194,10 @@ async fn delete(common: &GlobalOptions, admin: &Admin, args: DeleteArgs) -> anyh
 
     admin.delete_offsets(&group, &of_topic).await?;
     let count = of_topic.len();
-    match common.output {
-        OutputFormat::Json => {
-            let document =
-                json!({ "group": group, "topic": topic, "deleted": true, "partitions": count });
-            Ok(print_json(&document)?)
-        }
-        OutputFormat::Text => Ok(print(&format!(
-            "Deleted the offsets of group {group} for topic {topic} (partitions: {count})\n"
-        ))?),
-    }
+    common.print(
+        &format!("Deleted the offsets of group {group} for topic {topic} (partitions: {count})\n"),
+        &json!({ "group": group, "topic": topic, "deleted": true, "partitions": count }),
+    )
 }
 
 /// Returns the lag summed over all partitions, or `None` if no partition's lag is known.

@@ -213,16 +213,13 @@ async fn run_bounded(common: &GlobalOptions, command: ClusterCommand) -> anyhow:
 async fn trust_clock(common: &GlobalOptions, node: NodeId) -> anyhow::Result<ExitCode> {
     let told = async { anyhow::Ok(common.client().await?.admin().trust_clock(node).await?) };
     let says = timeouts::bounded(common, told).await?;
-    match common.output {
-        OutputFormat::Json => {
-            print_json(&json!({ "node": node.get(), "told": true, "wall_time_ms": says.0 }))?
-        }
-        OutputFormat::Text => print(&format!(
-            "Confirmed the clock of broker {node}, which reads {}. Time-based retention resumes on that \
-             broker, as long as its clock agrees with the other brokers' clocks\n",
-            time::format_time(says.0)
-        ))?,
-    }
+    let text = format!(
+        "Confirmed the clock of broker {node}, which reads {}. Time-based retention resumes on that \
+         broker, as long as its clock agrees with the other brokers' clocks\n",
+        time::format_time(says.0)
+    );
+    let document = json!({ "node": node.get(), "told": true, "wall_time_ms": says.0 });
+    common.print(&text, &document)?;
 
     Ok(ExitCode::SUCCESS)
 }

@@ -130,9 +130,8 @@ async fn confirm(common: &GlobalOptions, topic: &str) -> anyhow::Result<()> {
     }
 
     note(&format!("warning: {warning}.\nWrite the record? [y/N]"));
-    let answer = tokio::task::spawn_blocking(input::read_line).await??;
     require!(
-        ["y", "yes"].contains(&&*answer.trim().to_ascii_lowercase()),
+        input::read_yes_or_no().await?,
         Code::NotConfirmed,
         "no record was written, because the answer was not y. To skip the question, add --yes"
     );

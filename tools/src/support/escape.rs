@@ -1,13 +1,9 @@
 //! Escapes the characters that a terminal would interpret. Clients choose group names, member ids, schemas and records.
 //! If printed unescaped, such text could clear the operator's screen, hide lines or set the clipboard.
 
+use raftline_admin::findings::wording::is_unsafe;
 use std::borrow::Cow;
 use std::io::Write as _;
-
-/// Returns true for control characters, and for the Unicode controls that reorder the text after them.
-pub(crate) fn is_unsafe(character: char) -> bool {
-    character.is_control() || matches!(character, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
-}
 
 /// Replaces each character that a terminal would interpret with an escape such as `\u001b`. That form is also valid
 /// inside a JSON or Protobuf string. Tabs and line endings are kept.

@@ -53,6 +53,12 @@ pub(crate) fn read_line() -> anyhow::Result<String> {
     Ok(text.lines().next().unwrap_or_default().to_owned())
 }
 
+/// Reads the answer to a `[y/N]` question, and returns true for yes.
+pub(crate) async fn read_yes_or_no() -> anyhow::Result<bool> {
+    let answer = tokio::task::spawn_blocking(read_line).await??;
+    Ok(["y", "yes"].contains(&&*answer.trim().to_ascii_lowercase()))
+}
+
 /// Shows what a command is about to delete, and fails unless the user agrees on a terminal.
 pub(crate) async fn confirm_deletion(summary: &str) -> anyhow::Result<()> {
     confirm(summary, "nothing was deleted").await
@@ -70,9 +76,8 @@ pub(crate) async fn confirm(summary: &str, outcome: &str) -> anyhow::Result<()> 
         "{summary}\nThis cannot be undone. Continue? [y/N]"
     ));
 
-    let answer = tokio::task::spawn_blocking(read_line).await??;
     require!(
-        ["y", "yes"].contains(&&*answer.trim().to_ascii_lowercase()),
+        read_yes_or_no().await?,
         Code::NotConfirmed,
         "{outcome}, because the answer was not y. To skip the question, add --yes"
     );

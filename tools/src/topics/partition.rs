@@ -9,10 +9,10 @@ use crate::support::failure::{Code, fail};
 use crate::support::global_options::GlobalOptions;
 use crate::support::output::{self, OutputFormat, print, print_json, table};
 use crate::support::partitions::{PartitionArg, is_moving, is_under_replicated};
-use crate::support::snapshot::{ClusterSnapshot, ensure_formed, group_name, take_snapshot};
+use crate::support::snapshot::{ensure_formed, group_name, replica, take_snapshot};
 use clap::{Args, Subcommand};
 use raftline_client::Admin;
-use raftline_client::descriptions::{PartitionInfo, ReplicaStatus};
+use raftline_client::descriptions::{ClusterMetadata, PartitionInfo, ReplicaStatus};
 use raftline_proto::ids::NodeId;
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -208,9 +208,8 @@ fn state(partition: &PartitionInfo) -> &'static str {
     }
 }
 
-fn find(sight: &ClusterSnapshot, wanted: &PartitionArg) -> anyhow::Result<PartitionInfo> {
-    let topic = sight
-        .metadata
+fn find(metadata: &ClusterMetadata, wanted: &PartitionArg) -> anyhow::Result<PartitionInfo> {
+    let topic = metadata
         .topics
         .iter()
         .find(|topic| topic.name == wanted.topic);
@@ -244,21 +243,11 @@ async fn describe(
     wanted: &PartitionArg,
 ) -> anyhow::Result<()> {
     let sight = take_snapshot(admin, common.deadline()).await?;
-    let partition = find(&sight, wanted)?;
+    let partition = find(&sight.metadata, wanted)?;
     let replicas: Vec<(u32, Option<&ReplicaStatus>)> = partition
         .replicas
         .iter()
-        .map(|node| {
-            let status = sight
-                .nodes
-                .get(node)
-                .and_then(|status| status.as_ref().ok());
-            let of_group = |replica: &&ReplicaStatus| replica.group == partition.group;
-            (
-                *node,
-                status.and_then(|status| status.replicas.iter().find(of_group)),
-            )
-        })
+        .map(|node| (*node, replica(&sight, *node, partition.group)))
         .collect();
 
     match common.output {
@@ -442,12 +431,7 @@ const POLL: Duration = Duration::from_millis(50);
 
 async fn lookup(admin: &Admin, wanted: &PartitionArg) -> anyhow::Result<PartitionInfo> {
     let metadata = admin.overview(vec![wanted.topic.clone()]).await?;
-    let sight = ClusterSnapshot {
-        metadata,
-        nodes: std::collections::BTreeMap::new(),
-    };
-    if let Some(error) = sight
-        .metadata
+    if let Some(error) = metadata
         .topics
         .iter()
         .find_map(|topic| topic.error.as_ref())
@@ -455,5 +439,5 @@ async fn lookup(admin: &Admin, wanted: &PartitionArg) -> anyhow::Result<Partitio
         return Err(error.clone().into());
     }
 
-    find(&sight, wanted)
+    find(&metadata, wanted)
 }

@@ -7,7 +7,7 @@ mod incompatibility;
 use crate::support::failure::{Code, fail, failure};
 use crate::support::global_options::GlobalOptions;
 use crate::support::input;
-use crate::support::output::{OutputFormat, print, print_json, printable, table};
+use crate::support::output::{OutputFormat, print_json, printable, table};
 use clap::{Args, Subcommand, ValueEnum};
 use futures_util::TryFutureExt as _;
 use raftline_client::descriptions::{
@@ -401,11 +401,7 @@ pub async fn run(common: &GlobalOptions, command: SchemaCommand) -> anyhow::Resu
         }
     };
 
-    match common.output {
-        OutputFormat::Json => print_json(&document)?,
-        OutputFormat::Text => print(&text)?,
-    }
-    Ok(())
+    common.print(&text, &document)
 }
 
 /// Applies a change to a subject's compatibility level or mode, if the request contains one. Returns the subject's

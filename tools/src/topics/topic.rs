@@ -537,10 +537,7 @@ async fn alter(common: &GlobalOptions, admin: &Admin, args: AlterArgs) -> anyhow
 }
 
 fn done(common: &GlobalOptions, document: serde_json::Value, text: &str) -> anyhow::Result<()> {
-    match common.output {
-        OutputFormat::Json => Ok(print_json(&document)?),
-        OutputFormat::Text => Ok(print(&format!("{text}\n"))?),
-    }
+    common.print(&format!("{text}\n"), &document)
 }
 
 /// Returns the JSON form of a topic that all commands use.

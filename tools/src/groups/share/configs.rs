@@ -228,8 +228,7 @@ async fn wants_topic(topic: &str) -> anyhow::Result<bool> {
     note(&format!(
         "The dead-letter topic {topic} does not exist. Create it? [y/N]"
     ));
-    let answer = tokio::task::spawn_blocking(input::read_line).await??;
-    Ok(["y", "yes"].contains(&&*answer.trim().to_ascii_lowercase()))
+    input::read_yes_or_no().await
 }
 
 /// Converts a duration with units to the plain number that brokers expect.

@@ -37,19 +37,13 @@ fn max_level(status: &NodeStatus) -> u32 {
 pub(super) async fn finalize(common: &GlobalOptions, to: Option<u32>) -> anyhow::Result<ExitCode> {
     let raised = async { anyhow::Ok(common.client().await?.admin().finalize_upgrade(to).await?) };
     let level = timeouts::bounded(common, raised).await?;
-    match common.output {
-        OutputFormat::Json => print_json(&json!({ "feature_level": level }))?,
-        OutputFormat::Text => {
-            let highest = if to.is_none() {
-                ", the highest that all its brokers support"
-            } else {
-                ""
-            };
-            print(&format!(
-                "the cluster is at feature level {level}{highest}\n"
-            ))?;
-        }
-    }
+    let highest = if to.is_none() {
+        ", the highest that all its brokers support"
+    } else {
+        ""
+    };
+    let text = format!("the cluster is at feature level {level}{highest}\n");
+    common.print(&text, &json!({ "feature_level": level }))?;
 
     Ok(ExitCode::SUCCESS)
 }

@@ -187,22 +187,19 @@ pub(super) async fn outcome(
         (false, true) => "done",
     };
 
-    Ok(match common.output {
-        OutputFormat::Json => print_json(
-            &json!({ "change": id, "outcome": outcome, "last": last, "replicas": info.replicas }),
+    let target = if has_arrived(&info) {
+        String::new()
+    } else {
+        format!("; target replicas: {}", output::nodes(&destination(&info)))
+    };
+
+    common.print(
+        &format!(
+            "the move of {topic}/{partition} with change id {id} is {outcome}; current replicas: {}{target}\n",
+            output::nodes(&info.replicas)
         ),
-        OutputFormat::Text => {
-            let target = if has_arrived(&info) {
-                String::new()
-            } else {
-                format!("; target replicas: {}", output::nodes(&destination(&info)))
-            };
-            print(&format!(
-                "the move of {topic}/{partition} with change id {id} is {outcome}; current replicas: {}{target}\n",
-                output::nodes(&info.replicas)
-            ))
-        }
-    }?)
+        &json!({ "change": id, "outcome": outcome, "last": last, "replicas": info.replicas }),
+    )
 }
 
 /// The interval for polling the progress of the move.
