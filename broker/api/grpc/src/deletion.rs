@@ -1,12 +1,11 @@
 //! DeleteRecords: deletes the oldest records of a partition on every replica.
 
 use super::errors::{self, OUTCOME_UNKNOWN, PartitionName};
-use super::{Broker, find_topic, hosted_group};
+use super::{find_topic, hosted_group};
 use crate::limits;
 use raftline_admin::table::Call;
 use raftline_proto::api::{DeleteRecordsReply, DeleteRecordsRequest, Error, ErrorCode};
 use raftline_proto::ids::Offset;
-use raftline_proto::time::Monotonic;
 use raftline_services::partitions::Writable;
 use raftline_shard::types::{DeleteError, DeleteUpTo};
 

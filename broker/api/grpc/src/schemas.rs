@@ -1,6 +1,6 @@
 //! Schema registry requests over gRPC.
 
-use super::{Broker, errors};
+use super::errors;
 use raftline_admin::table::Call;
 use raftline_proto::api as pb;
 use raftline_proto::api::{Error, ErrorCode};
@@ -8,7 +8,6 @@ use raftline_proto::ids::SchemaId;
 use raftline_proto::metadata::{Schema, SchemaReference};
 use raftline_proto::time::Monotonic;
 use raftline_schemas::Language;
-use raftline_services::request::RequestContext;
 use raftline_services::schemas::{
     Compatibility, Deleted, Deletion, Details, Mode, RegisteredSchema, SchemaDraft, SchemaRefusal,
     Settings, WhichVersion, find, has_prefix, normal_name, settings, subject_name, versions,

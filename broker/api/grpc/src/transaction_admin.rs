@@ -11,17 +11,15 @@ use raftline_proto::access::Resource;
 use raftline_proto::api::{
     AbortPartitionTransactionRequest, AbortTransactionRequest, AdminReply, DescribeProducersReply,
     DescribeProducersRequest, DescribeTransactionReply, DescribeTransactionRequest, Error,
-    ErrorCode, ListTransactionsReply, ListTransactionsRequest, OpenTransaction, ProducerInfo,
-    TopicPartitions, TransactionInfo,
+    ErrorCode, ListTransactionsReply, ListTransactionsRequest, ProducerInfo, TopicPartitions,
+    TransactionInfo,
 };
-use raftline_proto::ids::{NodeId, Offset, ProducerId};
+use raftline_proto::ids::{NodeId, ProducerId};
 use raftline_proto::time::Timestamp;
 use raftline_services::broker::Broker;
-use raftline_services::request::RequestContext;
 use raftline_services::transactions::{ProducerSummary, Reach};
 use raftline_shard::controller::internal_topics::GROUPS;
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 pub(crate) async fn list(
     Call {

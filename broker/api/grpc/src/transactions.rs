@@ -13,7 +13,6 @@ use raftline_proto::ids::{NodeId, ProducerId};
 use raftline_proto::transactions::{EPOCH_MAX, Outcome, Producer};
 use raftline_services::broker::Broker;
 use raftline_services::groups::no_group_coordinator;
-use raftline_services::request::RequestContext;
 use raftline_services::transactions::{
     NoCoordinator, Reach, Refusal, TransactionVersion, TransactionalSender,
 };
