@@ -22,29 +22,18 @@ use futures_util::FutureExt as _;
 use load::LoadMonitor;
 use parking_lot::Mutex;
 use raftline_balancer::plan::Task;
-use raftline_common::clock::Clock;
-use raftline_engine::view::NodeView;
 use raftline_proto::balancer_api as api;
 use raftline_proto::ids::NodeId;
-use raftline_services::audit::AuditLog;
 use raftline_services::broker::Broker;
-use raftline_services::cluster::Cluster;
-use raftline_services::forward::Forwarder;
 use raftline_services::local_node::LocalNode;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;
-use tokio_util::sync::CancellationToken;
 
 /// The service for the balancer. Its operations run on the controller's broker.
 pub struct BalancerService {
+    broker: Arc<Broker>,
     node: NodeId,
-    view: Arc<NodeView>,
-    clock: Clock,
-    stop: CancellationToken,
-    audit: Arc<AuditLog>,
-    forwarder: Arc<Forwarder>,
-    cluster: Arc<Cluster>,
     load: LoadMonitor,
     /// `Some` while this broker is the controller.
     driver: Mutex<Option<Arc<Driver>>>,
@@ -54,17 +43,12 @@ pub struct BalancerService {
 }
 
 impl BalancerService {
-    pub(crate) fn new(node: &LocalNode, broker: &Broker) -> Self {
+    pub(crate) fn new(node: &LocalNode, broker: &Arc<Broker>) -> Self {
         let machines = &broker.machines.threads.monitor;
 
         Self {
+            broker: Arc::clone(broker),
             node: node.identity.node(),
-            view: Arc::clone(&node.view),
-            clock: node.clock,
-            stop: node.stop.clone(),
-            audit: Arc::clone(&broker.audit),
-            forwarder: Arc::clone(&broker.forwarder),
-            cluster: Arc::clone(&broker.cluster),
             load: LoadMonitor::new(node, &broker.partitions, &broker.tables.memory, machines),
             driver: Mutex::default(),
             fallback: Driver::default(),
@@ -86,6 +70,7 @@ impl BalancerService {
         tasks.spawn(
             async move {
                 service
+                    .broker
                     .stop
                     .run_until_cancelled(Box::pin(service.follow_terms()))
                     .await;
@@ -97,13 +82,14 @@ impl BalancerService {
     }
 
     fn report_interval(&self) -> Duration {
-        self.view
+        self.broker
+            .view
             .with_image(|image| image.balancer.settings.report_interval)
     }
 
     /// Waits until a condition on the metadata, the leaders or the peers' liveness holds.
     async fn wait_until(&self, condition: impl Fn() -> bool) {
-        let mut changes = self.view.changes();
+        let mut changes = self.broker.view.changes();
         while !condition() && changes.changed().await.is_ok() {}
     }
 }

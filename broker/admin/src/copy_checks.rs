@@ -7,12 +7,10 @@
 use futures_util::FutureExt as _;
 use parking_lot::Mutex;
 use raftline_engine::threads::handle::Shards;
-use raftline_engine::view::NodeView;
-use raftline_identity::Identity;
 use raftline_proto::ids::{GroupId, NodeId};
 use raftline_proto::metadata::PartitionRecord;
 use raftline_raft::types::Role;
-use raftline_services::forward::Forwarder;
+use raftline_services::broker::Broker;
 use raftline_services::inquiry::{Inquiry, InquiryError};
 use raftline_services::local_node::LocalNode;
 use raftline_shard::types::{CopyCheck, Event};
@@ -25,7 +23,6 @@ use std::time::Duration;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{sleep, timeout};
-use tokio_util::sync::CancellationToken;
 
 /// The state of one requested scrub (a check of all of a log's checksums). The variant names are part of the protocol
 /// between brokers.
@@ -40,11 +37,8 @@ pub(crate) enum ScrubState {
 /// The service that verifies replicas' checksums before a replication factor is lowered. It requests these checks for
 /// the partitions that this broker leads, and runs those that other leaders request.
 pub(crate) struct CopyChecks {
-    identity: Arc<Identity>,
-    view: Arc<NodeView>,
+    broker: Arc<Broker>,
     shards: Shards,
-    stop: CancellationToken,
-    forwarder: Arc<Forwarder>,
     /// The requested checksum checks, by Raft group and assignment epoch (the number of changes to the partition's
     /// desired replicas).
     states: Mutex<BTreeMap<(GroupId, u64), watch::Receiver<ScrubState>>>,
@@ -53,13 +47,10 @@ pub(crate) struct CopyChecks {
 }
 
 impl CopyChecks {
-    pub(crate) fn new(node: &LocalNode, forwarder: &Arc<Forwarder>) -> Self {
+    pub(crate) fn new(node: &LocalNode, broker: &Arc<Broker>) -> Self {
         Self {
-            identity: Arc::clone(&node.identity),
-            view: Arc::clone(&node.view),
+            broker: Arc::clone(broker),
             shards: node.shards.clone(),
-            stop: node.stop.clone(),
-            forwarder: Arc::clone(forwarder),
             states: Mutex::default(),
             disk: Semaphore::new(1),
         }
@@ -70,7 +61,7 @@ impl CopyChecks {
         let mut running = JoinSet::new();
         let requests = Arc::new(Semaphore::new(REQUESTS_MAX));
         loop {
-            for check in self.view.copy_checks.take().await {
+            for check in self.broker.view.copy_checks.take().await {
                 running.spawn(
                     Arc::clone(&self)
                         .verify_copies(check, Arc::clone(&requests))
@@ -96,7 +87,7 @@ impl CopyChecks {
                     // Moves have to keep working during a rolling upgrade.
                     Err(InquiryError::Unsupported) => {
                         tracing::warn!(
-                        %node, partition = self.view.name_of(group),
+                        %node, partition = self.broker.view.name_of(group),
                             "the reassignment continues without verifying the checksums of broker {node}'s \
                              replica, because that broker's version of Raftline is too old for this check"
                         );
@@ -106,8 +97,9 @@ impl CopyChecks {
             }
 
             drop(permit);
-            let is_down =
-                |node: &NodeId| *node != self.identity.node() && !self.view.is_alive(*node);
+            let is_down = |node: &NodeId| {
+                *node != self.broker.identity.node() && !self.broker.view.is_alive(*node)
+            };
             if unverified.len() * 2 < check.nodes.len() && unverified.iter().all(is_down) {
                 // This fails only when the broker is stopping.
                 let _ = self
@@ -129,7 +121,7 @@ impl CopyChecks {
         group: GroupId,
         assignment: u64,
     ) -> Result<ScrubState, InquiryError> {
-        if node == self.identity.node() {
+        if node == self.broker.identity.node() {
             return Ok(self.scrub_state(group, assignment).await);
         }
 
@@ -138,7 +130,8 @@ impl CopyChecks {
             assignment,
         };
 
-        self.forwarder
+        self.broker
+            .forwarder
             .inquire(node, inquiry.clone())
             .await
             .map(|(state, _)| state)
@@ -147,7 +140,7 @@ impl CopyChecks {
     /// Returns true while a requested checksum check is still needed: this broker leads the partition in the same term,
     /// and the reassignment that lowers its replication factor is unfinished.
     fn is_awaited(&self, check: &CopyCheck) -> bool {
-        let image = self.view.image();
+        let image = self.broker.view.image();
         let partition = image
             .topics
             .get(check.topic)
@@ -162,6 +155,7 @@ impl CopyChecks {
 
         partition.is_some_and(is_current)
             && self
+                .broker
                 .view
                 .leader(check.group)
                 .is_some_and(|known| known.role == Role::Leader && known.term == check.term)
@@ -174,7 +168,7 @@ impl CopyChecks {
         group: GroupId,
         assignment: u64,
     ) -> ScrubState {
-        if self.view.failure(group).is_some() {
+        if self.broker.view.failure(group).is_some() {
             return ScrubState::Failed;
         }
 
@@ -202,14 +196,14 @@ impl CopyChecks {
     ) -> watch::Receiver<ScrubState> {
         let (sender, state) = watch::channel(ScrubState::Running);
         let checks = Arc::clone(self);
-        tokio::spawn(self.stop.clone().run_until_cancelled_owned(async move {
+        tokio::spawn(self.broker.stop.clone().run_until_cancelled_owned(async move {
             match checks.scrub(group).await {
                 Ok(true) => {
                     sender.send_replace(ScrubState::Intact);
                     sleep(RESULT_KEPT).await;
                 }
                 Ok(false) => {}
-                Err(error) => tracing::warn!(partition = checks.view.name_of(group), %error,
+                Err(error) => tracing::warn!(partition = checks.broker.view.name_of(group), %error,
                     "failed to verify the checksums of this broker's replica. The partition's reassignment \
                      waits until they are verified. If this repeats, check the disk"),
             }
@@ -223,7 +217,7 @@ impl CopyChecks {
     /// Reads the whole log to verify its checksums. Returns false if the log is corrupt or the replica is not running.
     async fn scrub(&self, group: GroupId) -> io::Result<bool> {
         let _turn = self.disk.acquire().await;
-        let directory = self.identity.directory().to_owned();
+        let directory = self.broker.identity.directory().to_owned();
         let open = move || {
             RealDisk::new(&directory).map(|disk| Scrub::of_group(disk, logs_dir(&directory), group))
         };

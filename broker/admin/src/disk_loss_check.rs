@@ -1,17 +1,11 @@
 //! Checks whether a broker with a lost disk can be removed. The controller only counts replicas; only the partition
 //! leaders know whether the other replicas hold every acknowledged record (docs/decisions/0020).
 
-use raftline_common::clock::Clock;
 use raftline_engine::threads::controller::Refused;
-use raftline_engine::view::NodeView;
 use raftline_executor::readmission::Survey;
-use raftline_identity::Identity;
 use raftline_proto::ids::{Incarnation, Index, NodeId};
 use raftline_proto::time::Monotonic;
-use raftline_services::cluster::Cluster;
-use raftline_services::forward::Forwarder;
-use raftline_services::local_node::LocalNode;
-use raftline_services::replicas::ReplicaQueries;
+use raftline_services::broker::Broker;
 use raftline_shard::controller::rebuilds::why_irreplaceable;
 use raftline_shard::types::{ControllerCommand, ControllerError, Removal};
 use std::sync::Arc;
@@ -23,28 +17,13 @@ const LEADERS_WAIT: Duration = Duration::from_secs(3);
 
 /// The service that checks whether a broker can be removed without losing acknowledged records.
 pub struct DiskLossCheck {
-    identity: Arc<Identity>,
-    view: Arc<NodeView>,
-    clock: Clock,
-    forwarder: Arc<Forwarder>,
-    cluster: Arc<Cluster>,
-    replicas: Arc<ReplicaQueries>,
+    broker: Arc<Broker>,
 }
 
 impl DiskLossCheck {
-    pub(crate) fn new(
-        node: &LocalNode,
-        forwarder: &Arc<Forwarder>,
-        cluster: &Arc<Cluster>,
-        replicas: &Arc<ReplicaQueries>,
-    ) -> Self {
+    pub(crate) fn new(broker: &Arc<Broker>) -> Self {
         Self {
-            identity: Arc::clone(&node.identity),
-            view: Arc::clone(&node.view),
-            clock: node.clock,
-            forwarder: Arc::clone(forwarder),
-            cluster: Arc::clone(cluster),
-            replicas: Arc::clone(replicas),
+            broker: Arc::clone(broker),
         }
     }
 
@@ -61,7 +40,8 @@ impl DiskLossCheck {
         // Check locally first: that error is more useful than "there is no controller".
         self.until_others_lead(disk).await?;
         // A broker that has just started may not yet know a partition whose last copy is on the disk.
-        self.cluster
+        self.broker
+            .cluster
             .confirmed_image(deadline)
             .await?
             .ok_or(ControllerError::Busy)?;
@@ -72,21 +52,21 @@ impl DiskLossCheck {
         &self,
         (node, incarnation): (NodeId, Incarnation),
     ) -> Result<(), Refused> {
-        let until = self.clock.after(LEADERS_WAIT);
+        let until = self.broker.clock.after(LEADERS_WAIT);
         while let Some(why) = self.why_irreplaceable(node, incarnation).await {
             // If the controller would reject the removal anyway, its error is more useful.
-            let removal = Removal::LostWithRecords;
-            self.cluster.validate(&ControllerCommand::RemoveBroker {
+            let command = ControllerCommand::RemoveBroker {
                 node,
                 incarnation,
-                removal,
-            })?;
+                removal: Removal::LostWithRecords,
+            };
+            self.broker.cluster.validate(&command)?;
 
-            if self.clock.monotonic() >= until {
+            if self.broker.clock.monotonic() >= until {
                 return Err(ControllerError::InvalidRemoval { node, why }.into());
             }
 
-            self.forwarder.wait_for_change().await;
+            self.broker.forwarder.wait_for_change().await;
         }
 
         Ok(())
@@ -96,25 +76,25 @@ impl DiskLossCheck {
     /// of trusting this broker's list of leaders. That list may be stale: a broker that was paused may still claim to
     /// lead a partition that the lost broker has led since.
     async fn why_irreplaceable(&self, node: NodeId, incarnation: Incarnation) -> Option<String> {
-        let image = self.view.image();
+        let image = self.broker.view.image();
         image
             .brokers
             .get(&node)
             .filter(|broker| broker.incarnation == incarnation)?;
 
         let mut survey = Survey::default();
-        let others = self
-            .replicas
-            .terms_on(self.view.alive().into_iter().filter(|other| *other != node))
-            .await;
+        let alive = self.broker.view.alive();
+        let others = alive.into_iter().filter(|other| *other != node);
+        let others = self.broker.replicas.terms_on(others).await;
         let others = others
             .into_iter()
             .filter_map(|(other, told)| Some((other, told.ok()?)));
         let own = self
+            .broker
             .replicas
             .terms_here(Index::ZERO)
             .await
-            .map(|told| (self.identity.node(), told));
+            .map(|told| (self.broker.identity.node(), told));
 
         for (from, told) in others.chain(own) {
             survey.add(from, told);

@@ -10,23 +10,14 @@ use crate::limits::MACHINE_CHECK_INTERVAL;
 use crate::links::{Links, warnings};
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
-use raftline_common::clock::Clock;
-use raftline_config::security::Security;
-use raftline_engine::view::NodeView;
 use raftline_executor::machine_log::stores_records;
-use raftline_identity::Identity;
 use raftline_machines::runtime::LoadProgress;
 use raftline_proto::api::{BalancerWarning, LinkWarning};
 use raftline_proto::ids::{GroupId, NodeId, Offset};
 use raftline_proto::metadata::PartitionRecord;
-use raftline_services::audit::AuditLog;
 use raftline_services::broker::Broker;
-use raftline_services::broker_liveness::BrokerLiveness;
-use raftline_services::connection_slots::ListenerSlots;
 use raftline_services::machines::monitor::MachineMonitor;
-use raftline_services::replicas::{ReplicaQueries, ReplicaReport};
-use raftline_services::tables::Tables;
-use raftline_services::tiering::Tiering;
+use raftline_services::replicas::ReplicaReport;
 use raftline_shard::controller::internal_topics::AUDIT;
 use raftline_shard::limits::ACCESS_LEVEL;
 use std::collections::{BTreeMap, BTreeSet};
@@ -42,19 +33,9 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// The service that reports whether this broker is live, ready and safe to stop.
 pub struct Health {
     pub(crate) broker: Arc<Broker>,
-    identity: Arc<Identity>,
-    view: Arc<NodeView>,
-    clock: Clock,
-    security: Arc<Security>,
-    audit: Arc<AuditLog>,
-    liveness: Arc<BrokerLiveness>,
-    replicas: Arc<ReplicaQueries>,
-    tables: Arc<Tables>,
     machines: Arc<MachineMonitor>,
     links: Arc<Links>,
-    tiering: Arc<Tiering>,
     balancer: Arc<BalancerService>,
-    slots: ListenerSlots,
     /// A token that is cancelled when a graceful shutdown begins. The broker keeps serving while it transfers its
     /// leaderships.
     pub stopping: CancellationToken,
@@ -75,19 +56,9 @@ impl Health {
     ) -> Self {
         Self {
             broker: Arc::clone(broker),
-            identity: Arc::clone(&broker.identity),
-            view: Arc::clone(&broker.view),
-            clock: broker.clock,
-            security: Arc::clone(&broker.security),
-            audit: Arc::clone(&broker.audit),
-            liveness: Arc::clone(&broker.liveness),
-            replicas: Arc::clone(&broker.replicas),
-            tables: Arc::clone(&broker.tables),
             machines: Arc::clone(&broker.machines.threads.monitor),
             links: Arc::clone(links),
-            tiering: Arc::clone(&broker.tiering),
             balancer: Arc::clone(balancer),
-            slots: broker.slots.clone(),
             stopping,
             behind: Mutex::default(),
             starting: Mutex::default(),
@@ -97,7 +68,8 @@ impl Health {
 
     /// Returns the reasons why the process must be restarted, or none if it is live.
     pub fn not_live(&self) -> Vec<String> {
-        let stuck = self.view.condition(self.identity.node()).stuck;
+        let own = self.broker.identity.node();
+        let stuck = self.broker.view.condition(own).stuck;
         let told = |shard| {
             format!(
                 "a broker thread (shard {shard}) is stalled, so its partitions are not served. Check whether \
@@ -116,10 +88,10 @@ impl Health {
             );
         }
 
-        let image = self.view.image();
+        let image = self.broker.view.image();
         if image.cluster.is_none() {
             reasons.push("the cluster has not formed yet: start a majority of the brokers".into());
-        } else if !image.brokers.contains_key(&self.identity.node()) {
+        } else if !image.brokers.contains_key(&self.broker.identity.node()) {
             reasons.push(
                 "the cluster does not know this broker yet: it joins as soon as a controller is elected"
                     .into(),
@@ -127,12 +99,13 @@ impl Health {
         }
 
         let leader = self
+            .broker
             .view
             .leader(GroupId::COORDINATOR)
             .and_then(|known| known.leader);
 
         if image.cluster.is_some()
-            && !leader.is_some_and(|leader| self.liveness.snapshot().is_up(leader))
+            && !leader.is_some_and(|leader| self.broker.liveness.snapshot().is_up(leader))
         {
             reasons.push(
                 "this broker has no contact with a controller: a majority of the brokers must be up".into(),
@@ -157,14 +130,14 @@ impl Health {
 
     /// Returns the problems that need an operator but do not stop the broker from serving.
     pub fn warnings(&self) -> Vec<String> {
-        let mut warnings = self.security.warnings(self.clock.now().wall);
-        warnings.extend(self.tables.warnings());
-        warnings.extend(self.tiering.option_warnings());
+        let mut warnings = self.broker.security.warnings(self.broker.clock.now().wall);
+        warnings.extend(self.broker.tables.warnings());
+        warnings.extend(self.broker.tiering.option_warnings());
         for (group, warning) in self.machines.warnings() {
-            warnings.push(format!("{}: {warning}", self.view.name_of(group)));
+            warnings.push(format!("{}: {warning}", self.broker.view.name_of(group)));
         }
-        if self.audit.is_stalled() {
-            let advice = if (1..ACCESS_LEVEL).contains(&self.view.image().feature_level) {
+        if self.broker.audit.is_stalled() {
+            let advice = if (1..ACCESS_LEVEL).contains(&self.broker.view.image().feature_level) {
                 "The cluster's upgrade is not finished: run `raftline cluster upgrade finalize`"
             } else {
                 "Check that a majority of the topic's replicas is up"
@@ -175,11 +148,11 @@ impl Health {
             ));
         }
 
-        warnings.extend(self.view.alarms().repaired_tail.map(|group| {
+        warnings.extend(self.broker.view.alarms().repaired_tail.map(|group| {
             format!(
                 "this broker found a damaged log tail in its replica of {}, and copied the affected \
                  records again from the leader. Check the disk, and that it honours fsync",
-                self.view.name_of(group)
+                self.broker.view.name_of(group)
             )
         }));
         warnings.extend(self.far_future_warning());
@@ -190,6 +163,7 @@ impl Health {
     /// have one in the bucket.
     pub(crate) fn set_far_future_logs(&self, groups: impl Iterator<Item = GroupId>) {
         let uploaded = self
+            .broker
             .tiering
             .statuses()
             .into_iter()
@@ -203,9 +177,13 @@ impl Health {
     fn far_future_warning(&self) -> Option<String> {
         let mut partitions = Vec::new();
         for group in self.far_future_logs.lock().iter() {
-            let leader = self.view.leader(*group).and_then(|known| known.leader);
-            if leader == Some(self.identity.node()) {
-                partitions.push(self.view.name_of(*group));
+            let leader = self
+                .broker
+                .view
+                .leader(*group)
+                .and_then(|known| known.leader);
+            if leader == Some(self.broker.identity.node()) {
+                partitions.push(self.broker.view.name_of(*group));
             }
         }
         if partitions.is_empty() {
@@ -222,7 +200,7 @@ impl Health {
 
     /// Returns the warnings about cluster links, which [`Health::warnings`] does not include.
     pub fn link_warnings(&self) -> Vec<LinkWarning> {
-        warnings::of(&self.links.summary(None), self.clock.now().wall)
+        warnings::of(&self.links.summary(None), self.broker.clock.now().wall)
     }
 
     /// Returns the balancer's warnings, which [`Health::warnings`] does not include. Only the controller has any.
@@ -232,14 +210,14 @@ impl Health {
 
     /// Returns the local replicas whose state machine has failed or is blocked.
     pub fn machine_problems(&self) -> BTreeMap<GroupId, MachineProblem> {
-        self.machines.problems(self.clock.monotonic())
+        self.machines.problems(self.broker.clock.monotonic())
     }
 
     /// Returns the local replicas that serve no requests because their state machine is loading. Each has a clause
     /// with its progress, which can follow "because".
     pub fn loading_machines(&self) -> BTreeMap<GroupId, String> {
         let mut loads = self.first_loads();
-        let long_loads = self.machines.long_loads(self.clock.monotonic());
+        let long_loads = self.machines.long_loads(self.broker.clock.monotonic());
         loads.extend(
             long_loads
                 .into_iter()
@@ -249,9 +227,13 @@ impl Health {
         let mut loading = BTreeMap::new();
         for (group, progress) in loads {
             // An offline or leaderless replica is reported as such, and waiting would not end its load.
-            let is_offline = self.view.failure(group).is_some()
-                || self.view.waiting_logs.read().contains_key(&group);
-            let leader = self.view.leader(group).and_then(|known| known.leader);
+            let is_offline = self.broker.view.failure(group).is_some()
+                || self.broker.view.waiting_logs.read().contains_key(&group);
+            let leader = self
+                .broker
+                .view
+                .leader(group)
+                .and_then(|known| known.leader);
 
             if !is_offline && leader.is_some() {
                 let why = match progress {
@@ -282,7 +264,7 @@ impl Health {
     pub fn unready_machines(&self) -> BTreeSet<GroupId> {
         // In this order, a machine that fails meanwhile is not missed.
         let mut unready: BTreeSet<GroupId> = self.first_loads().into_keys().collect();
-        unready.extend(self.machines.stopped(self.clock.monotonic()));
+        unready.extend(self.machines.stopped(self.broker.clock.monotonic()));
 
         unready
     }
@@ -290,7 +272,8 @@ impl Health {
     /// Returns whether a listener has recently refused a connection because of its connection limit or a lack of file
     /// descriptors.
     pub fn has_refused_connections(&self) -> bool {
-        self.slots
+        self.broker
+            .slots
             .by_api()
             .iter()
             .any(|(_, slots)| slots.refused_within(TROUBLE_KEPT))
@@ -301,31 +284,33 @@ impl Health {
     pub fn not_safe_to_stop(&self) -> BoxFuture<'_, Vec<String>> {
         Box::pin(async move {
             let peers = self.ask_peers().await;
-            let coordinator = self.replicas.report(GroupId::COORDINATOR).await;
-            let own = self.identity.node();
-            let outlook = self.liveness.snapshot();
-            let image = self.view.image();
-            let conditions = self.view.conditions();
+            let coordinator = self.broker.replicas.report(GroupId::COORDINATOR).await;
+            let own = self.broker.identity.node();
+            let outlook = self.broker.liveness.snapshot();
+            let image = self.broker.view.image();
+            let conditions = self.broker.view.conditions();
             let mut last = Vec::new();
             let mut majority = Vec::new();
             let mut unserved = Vec::new();
             let mut unknown = Vec::new();
             let mut judge = |record: &PartitionRecord, name: &dyn Fn() -> String| {
                 // A replica that is closed here is already unavailable.
-                if self.view.failure(record.group).is_some() {
+                if self.broker.view.failure(record.group).is_some() {
                     return;
                 }
-                if record.group != GroupId::COORDINATOR && self.view.in_sync(record.group).is_none()
+                if record.group != GroupId::COORDINATOR
+                    && self.broker.view.in_sync(record.group).is_none()
                 {
                     return unknown.push(name());
                 }
 
                 let leader = self
+                    .broker
                     .view
                     .leader(record.group)
                     .and_then(|known| known.leader);
                 let leader = leader.filter(|leader| outlook.is_up(*leader));
-                let in_sync = outlook.replicas(&self.view, record, leader).in_sync;
+                let in_sync = outlook.replicas(&self.broker.view, record, leader).in_sync;
                 let can_vote = |node: &NodeId| {
                     peers
                         .get(node)
@@ -363,7 +348,7 @@ impl Health {
 
             // The metadata names the intended voters, which can differ from the actual voters for a long time.
             let wanted = image.metadata_voters.as_ref().map(|now| now.voters.clone());
-            let mut quorums = vec![wanted.unwrap_or_else(|| self.identity.members())];
+            let mut quorums = vec![wanted.unwrap_or_else(|| self.broker.identity.members())];
             if let ReplicaReport::Open(replica) = coordinator {
                 quorums.extend([replica.membership.voters, replica.voters_before]);
             }
@@ -424,10 +409,11 @@ impl Health {
     /// respond. The lists of in-sync replicas cannot answer this. A replica can be in sync but barred from voting
     /// because its stored Raft votes were lost, and the metadata group has no in-sync list.
     async fn ask_peers(&self) -> BTreeMap<NodeId, PeerAbilities> {
-        let goes_on = |node: &NodeId| self.view.condition(*node).stuck.is_empty();
+        let goes_on = |node: &NodeId| self.broker.view.condition(*node).stuck.is_empty();
         let told = self
+            .broker
             .replicas
-            .terms_on(self.view.alive().into_iter().filter(goes_on))
+            .terms_on(self.broker.view.alive().into_iter().filter(goes_on))
             .await;
 
         let mut peers = BTreeMap::new();
@@ -451,15 +437,15 @@ impl Health {
 
     /// Keeps the stopped state machines in this broker's heartbeats current, so that no broker relies on them.
     pub(crate) async fn publish_stopped_machines(self: Arc<Self>) {
-        let mut changes = self.view.changes();
+        let mut changes = self.broker.view.changes();
         loop {
             changes.mark_unchanged();
             sleep(MACHINE_CHECK_INTERVAL).await;
 
             // Checked first, so that the list is empty during the wait below.
             let has_no_machines = self.machines.is_empty();
-            let stopped = self.machines.stopped(self.clock.monotonic());
-            self.view.set_stopped_machines(&stopped);
+            let stopped = self.machines.stopped(self.broker.clock.monotonic());
+            self.broker.view.set_stopped_machines(&stopped);
 
             if has_no_machines && changes.changed().await.is_err() {
                 return;
@@ -470,9 +456,9 @@ impl Health {
     /// Tracks this broker's replicas after a start, until each has caught up and loaded its state once, or has failed.
     /// A failed replica is reported in the cluster's health, but does not keep this broker from being ready.
     pub(crate) async fn catch_up(self: Arc<Self>) {
-        self.view.current().await;
-        let own = self.identity.node();
-        let image = self.view.image();
+        self.broker.view.current().await;
+        let own = self.broker.identity.node();
+        let image = self.broker.view.image();
         self.machines.wait_until_followed(image.applied).await;
 
         let mut behind = BTreeMap::new();
@@ -485,12 +471,12 @@ impl Health {
         }
 
         let mut log_ends = BTreeMap::new();
-        let mut changes = self.view.changes();
+        let mut changes = self.broker.view.changes();
         loop {
             changes.borrow_and_update();
             let mut left = BTreeMap::new();
             let mut names = BTreeMap::new();
-            let image = self.view.image();
+            let image = self.broker.view.image();
 
             for (group, (topic, at, name)) in behind {
                 // The topic may have been deleted, or the replica moved away.
@@ -532,20 +518,25 @@ impl Health {
     /// Checks one replica. `log_end` keeps the lowest end that its log has had, which its state machine must reach.
     async fn progress(&self, record: &PartitionRecord, log_end: &mut Offset) -> Progress {
         let group = record.group;
-        let own = self.identity.node();
-        if self.view.failure(group).is_some() {
+        let own = self.broker.identity.node();
+        if self.broker.view.failure(group).is_some() {
             return Progress::CaughtUp;
         }
-        let ReplicaReport::Open(replica) = self.replicas.report(group).await else {
+        let ReplicaReport::Open(replica) = self.broker.replicas.report(group).await else {
             return Progress::Behind;
         };
         *log_end = replica.end_offset.min(*log_end);
 
-        let outlook = self.liveness.snapshot();
-        let leader = self.view.leader(group).and_then(|known| known.leader);
-        let is_open = |node: &NodeId| outlook.is_up(*node) && !self.view.is_closed_on(*node, group);
+        let outlook = self.broker.liveness.snapshot();
+        let leader = self
+            .broker
+            .view
+            .leader(group)
+            .and_then(|known| known.leader);
+        let is_open =
+            |node: &NodeId| outlook.is_up(*node) && !self.broker.view.is_closed_on(*node, group);
         let is_stopped_peer = |node: NodeId| {
-            let conditions = self.view.conditions();
+            let conditions = self.broker.view.conditions();
             let condition = conditions.get(&node);
             node != own && condition.is_some_and(|it| it.stopped_machines.contains(&group))
         };
@@ -563,6 +554,7 @@ impl Health {
             Some(_)
                 if !replica.is_joining
                     && self
+                        .broker
                         .view
                         .in_sync(group)
                         .is_some_and(|in_sync| in_sync.contains(&own)) =>

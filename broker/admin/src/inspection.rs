@@ -22,47 +22,28 @@ use crate::recovery_checks::RecoveryCheck;
 use crate::released;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use raftline_common::clock::Clock;
-use raftline_config::Values;
 use raftline_engine::threads::handle::Shards;
-use raftline_engine::view::NodeView;
 use raftline_executor::payload::OutReply;
-use raftline_identity::Identity;
 use raftline_proto::ids::{GroupId, NodeId, PartitionIndex};
 use raftline_proto::transactions::Isolation;
 use raftline_services::broker::Broker;
-use raftline_services::broker_liveness::BrokerLiveness;
-use raftline_services::forward::Forwarder;
 use raftline_services::inquiry::documents::{BrokerConfig, ReplicaLogState};
 use raftline_services::inquiry::{Inquiry, json_text};
 use raftline_services::limits::ROWS_MAX;
 use raftline_services::local_node::LocalNode;
-use raftline_services::partitions::Partitions;
-use raftline_services::tiering::Tiering;
-use raftline_services::transactions::TransactionCoordinators;
 use raftline_shard::types::{Event, OffsetQuery};
 use std::sync::Arc;
 
 /// The service that answers queries about this broker's state.
 pub struct Inspection {
-    identity: Arc<Identity>,
-    view: Arc<NodeView>,
+    broker: Arc<Broker>,
     shards: Shards,
-    clock: Clock,
-    forwarder: Arc<Forwarder>,
-    partitions: Arc<Partitions>,
-    transactions: Arc<TransactionCoordinators>,
-    liveness: Arc<BrokerLiveness>,
     health: Arc<Health>,
     copy_checks: Arc<CopyChecks>,
     recovery: Arc<RecoveryCheck>,
     links: Arc<Links>,
-    tiering: Arc<Tiering>,
     backups: Arc<Backups>,
     balancer: Arc<BalancerService>,
-    etcd_url: Option<String>,
-    redis_listener: Option<(String, String)>,
-    settings: Values,
     survey: overview::OverviewCache,
     history: parking_lot::Mutex<history::History>,
 }
@@ -70,45 +51,20 @@ pub struct Inspection {
 impl Inspection {
     pub(crate) fn new(
         node: &LocalNode,
-        broker: &Broker,
+        broker: &Arc<Broker>,
         health: &Arc<Health>,
         (copy_checks, recovery): (&Arc<CopyChecks>, &Arc<RecoveryCheck>),
         (backups, balancer, links): (&Arc<Backups>, &Arc<BalancerService>, &Arc<Links>),
     ) -> Self {
-        let Broker {
-            forwarder,
-            liveness,
-            partitions,
-            settings,
-            tables,
-            tiering,
-            transactions,
-            ..
-        } = broker;
-
         Self {
-            identity: Arc::clone(&node.identity),
-            view: Arc::clone(&node.view),
+            broker: Arc::clone(broker),
             shards: node.shards.clone(),
-            clock: node.clock,
-            forwarder: Arc::clone(forwarder),
-            partitions: Arc::clone(partitions),
-            transactions: Arc::clone(transactions),
-            liveness: Arc::clone(liveness),
             health: Arc::clone(health),
             copy_checks: Arc::clone(copy_checks),
             recovery: Arc::clone(recovery),
             links: Arc::clone(links),
-            tiering: Arc::clone(tiering),
             backups: Arc::clone(backups),
             balancer: Arc::clone(balancer),
-            etcd_url: tables.options.etcd_url.clone(),
-            redis_listener: tables
-                .options
-                .redis_address
-                .clone()
-                .zip(Some(tables.options.redis_table.clone())),
-            settings: settings.clone(),
             survey: <_>::default(),
             history: <_>::default(),
         }
@@ -120,6 +76,8 @@ impl Inspection {
         inquiry: Inquiry,
     ) -> BoxFuture<'_, (String, Vec<Bytes>)> {
         Box::pin(async move {
+            let tables = &self.broker.tables.options;
+
             match inquiry {
                 Inquiry::Broker => (json_text(&self.own_report()), Vec::new()),
                 Inquiry::History => (json_text(&self.history.lock().samples), Vec::new()),
@@ -165,19 +123,20 @@ impl Inspection {
                     (json_text(&self.links.summary(link.as_deref())), Vec::new())
                 }
                 Inquiry::Restore(topic) => (
-                    json_text(&self.tiering.restores.of_topic(&topic)),
+                    json_text(&self.broker.tiering.restores.of_topic(&topic)),
                     Vec::new(),
                 ),
                 Inquiry::Uploads(topic) => {
-                    let mut statuses = self.tiering.statuses();
+                    let mut statuses = self.broker.tiering.statuses();
                     statuses
                         .retain(|status| topic.as_ref().is_none_or(|topic| *topic == status.topic));
                     (json_text(&statuses), Vec::new())
                 }
                 Inquiry::Backups(inquiry) => (self.backups.answer(inquiry).await, Vec::new()),
-                Inquiry::Survey(question) => {
-                    (json_text(&self.tiering.answer(*question).await), Vec::new())
-                }
+                Inquiry::Survey(question) => (
+                    json_text(&self.broker.tiering.answer(*question).await),
+                    Vec::new(),
+                ),
                 Inquiry::Balancer(inquiry) => (
                     released::answer_balancer(&self.balancer, inquiry).await,
                     Vec::new(),
@@ -185,8 +144,11 @@ impl Inspection {
                 Inquiry::Writable(groups) => {
                     (json_text(&self.own_writable(groups).await), Vec::new())
                 }
-                Inquiry::EtcdUrl => (json_text(&self.etcd_url), Vec::new()),
-                Inquiry::RedisListener => (json_text(&self.redis_listener), Vec::new()),
+                Inquiry::EtcdUrl => (json_text(&tables.etcd_url), Vec::new()),
+                Inquiry::RedisListener => {
+                    let listener = tables.redis_address.as_ref().zip(Some(&tables.redis_table));
+                    (json_text(&listener), Vec::new())
+                }
                 Inquiry::Replicas(groups) => {
                     (json_text(&self.own_replicas(groups).await), Vec::new())
                 }
@@ -234,7 +196,8 @@ impl Inspection {
 
     /// Returns this broker's startup options, with secrets hidden.
     pub fn own_configs(&self) -> Vec<BrokerConfig> {
-        let configs = self.settings.documented().map(|(name, help, setting)| {
+        let settings = &self.broker.settings;
+        let configs = settings.documented().map(|(name, help, setting)| {
             let (value, source) = setting.unzip();
             BrokerConfig {
                 name: name.to_owned(),
@@ -276,7 +239,7 @@ impl Inspection {
             .ask_each(&groups, |request, group| Event::Describe { request, group })
             .await;
         let told = groups.iter().zip(replies).map(|(group, reply)| {
-            match (self.view.failure(*group), reply) {
+            match (self.broker.view.failure(*group), reply) {
                 (Some(closed), _) => Some(ReplicaLogState::Closed { closed }),
                 (
                     None,

@@ -80,19 +80,12 @@ impl Admin {
         series_max: usize,
         stopping: CancellationToken,
     ) -> Arc<Self> {
-        let Broker {
-            cluster,
-            forwarder,
-            replicas,
-            ..
-        } = &*broker;
-
         let backups = Backups::new(node, &broker);
         let balancer = Arc::new(BalancerService::new(node, &broker));
         let links = Arc::new(Links::default());
         let health = Arc::new(Health::new(&broker, &balancer, &links, stopping));
-        let copy_checks = Arc::new(CopyChecks::new(node, forwarder));
-        let recovery = Arc::new(RecoveryCheck::new(node, forwarder, cluster, replicas));
+        let copy_checks = Arc::new(CopyChecks::new(node, &broker));
+        let recovery = Arc::new(RecoveryCheck::new(&broker));
         let inspection = Arc::new(Inspection::new(
             node,
             &broker,
@@ -104,7 +97,7 @@ impl Admin {
         let admin = Arc::new(Self {
             metrics: Metrics::new(node, &broker, (&balancer, &health, &links), series_max),
             clock_trust: ClockTrust::new(node),
-            disk_loss: DiskLossCheck::new(node, forwarder, cluster, replicas),
+            disk_loss: DiskLossCheck::new(&broker),
             topic_restores: Arc::new(TopicRestores::new(&broker)),
             backups,
             balancer,
@@ -129,11 +122,7 @@ impl Admin {
         tasks.spawn(Arc::clone(&self.health).catch_up().boxed());
         tasks.spawn(Arc::clone(&self.health).publish_stopped_machines().boxed());
         tasks.spawn(Arc::clone(&self.copy_checks).run().boxed());
-
-        let groups = Arc::clone(&self.broker.groups);
-        let replicas = Arc::clone(&self.broker.replicas);
-        let history = Arc::clone(&self.inspection).record_history(groups, replicas);
-        tasks.spawn(history.boxed());
+        tasks.spawn(Arc::clone(&self.inspection).record_history().boxed());
     }
 }
 

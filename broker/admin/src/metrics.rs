@@ -20,12 +20,8 @@ mod transactions;
 use crate::balancer::BalancerService;
 use crate::health::Health;
 use crate::links::Links;
-use raftline_common::clock::Clock;
 use raftline_engine::telemetry::counters::DistributionSnapshot;
 use raftline_engine::threads::handle::Shards;
-use raftline_engine::view::NodeView;
-use raftline_identity::Identity;
-use raftline_peer::Peers;
 use raftline_services::broker::Broker;
 use raftline_services::local_node::LocalNode;
 use raftline_services::request::Work;
@@ -34,12 +30,7 @@ use traffic_shares::TrafficShares;
 
 /// The service that collects all metrics when they are scraped.
 pub struct Metrics {
-    identity: Arc<Identity>,
-    view: Arc<NodeView>,
     shards: Shards,
-    peers: Peers,
-    clock: Clock,
-    reserve_bytes: u64,
     broker: Arc<Broker>,
     balancer: Arc<BalancerService>,
     health: Arc<Health>,
@@ -59,12 +50,7 @@ impl Metrics {
         series_max: usize,
     ) -> Self {
         Self {
-            identity: Arc::clone(&node.identity),
-            view: Arc::clone(&node.view),
             shards: node.shards.clone(),
-            peers: node.peers.clone(),
-            clock: node.clock,
-            reserve_bytes: node.reserve_bytes,
             broker: Arc::clone(broker),
             balancer: Arc::clone(balancer),
             health: Arc::clone(health),

@@ -4,16 +4,12 @@
 //! brokers. It rejects the recovery if the partition still works, or if a more complete replica would be deleted.
 
 use raftline_engine::threads::controller::Refused;
-use raftline_engine::view::NodeView;
-use raftline_identity::Identity;
 use raftline_proto::ids::{GroupId, NodeId, PartitionIndex};
 use raftline_raft::types::Role;
 use raftline_services::audit::{self, changes};
-use raftline_services::cluster::Cluster;
-use raftline_services::forward::Forwarder;
+use raftline_services::broker::Broker;
 use raftline_services::inquiry::{Inquiry, InquiryError};
-use raftline_services::local_node::LocalNode;
-use raftline_services::replicas::{ReplicaQueries, ReplicaReport};
+use raftline_services::replicas::ReplicaReport;
 use raftline_shard::types::{ControllerCommand, ControllerError};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -37,26 +33,13 @@ pub(crate) enum CopyState {
 
 /// The service that checks a forced (unsafe) recovery of a partition against the replicas that are still reachable.
 pub struct RecoveryCheck {
-    identity: Arc<Identity>,
-    view: Arc<NodeView>,
-    forwarder: Arc<Forwarder>,
-    cluster: Arc<Cluster>,
-    replicas: Arc<ReplicaQueries>,
+    broker: Arc<Broker>,
 }
 
 impl RecoveryCheck {
-    pub(crate) fn new(
-        node: &LocalNode,
-        forwarder: &Arc<Forwarder>,
-        cluster: &Arc<Cluster>,
-        replicas: &Arc<ReplicaQueries>,
-    ) -> Self {
+    pub(crate) fn new(broker: &Arc<Broker>) -> Self {
         Self {
-            identity: Arc::clone(&node.identity),
-            view: Arc::clone(&node.view),
-            forwarder: Arc::clone(forwarder),
-            cluster: Arc::clone(cluster),
-            replicas: Arc::clone(replicas),
+            broker: Arc::clone(broker),
         }
     }
 
@@ -95,12 +78,14 @@ impl RecoveryCheck {
         survivor: NodeId,
     ) -> Result<(), Refused> {
         // A broker that has just started may still name an earlier controller.
-        self.cluster
+        self.broker
+            .cluster
             .confirmed_image(None)
             .await?
             .ok_or(ControllerError::Busy)?;
 
         let controller = self
+            .broker
             .view
             .leader(GroupId::COORDINATOR)
             .and_then(|known| known.leader);
@@ -112,12 +97,13 @@ impl RecoveryCheck {
         };
 
         let check_here = || Box::pin(self.objection_to_recovery(topic, index, survivor));
-        let objection = if controller == self.identity.node() {
+        let objection = if controller == self.broker.identity.node() {
             tokio::time::timeout(inquiry.timeout(), check_here())
                 .await
                 .map_err(|_| ControllerError::Busy)?
         } else {
             match self
+                .broker
                 .forwarder
                 .inquire::<Option<String>>(controller, inquiry.clone())
                 .await
@@ -142,6 +128,7 @@ impl RecoveryCheck {
         survivor: NodeId,
     ) -> Option<String> {
         let record = self
+            .broker
             .cluster
             .topic(topic)?
             .partitions
@@ -154,10 +141,11 @@ impl RecoveryCheck {
             .iter()
             .filter(|node| !record.witnesses().contains(node))
         {
-            if node == self.identity.node() {
+            if node == self.broker.identity.node() {
                 copies.insert(node, self.own_copy_state(record.group).await);
-            } else if self.view.is_alive(node) {
+            } else if self.broker.view.is_alive(node) {
                 let answer = self
+                    .broker
                     .forwarder
                     .inquire(node, Inquiry::Copy(record.group.0))
                     .await;
@@ -166,7 +154,9 @@ impl RecoveryCheck {
                     node,
                     match answer {
                         Ok((state, _)) => state,
-                        Err(_) if self.view.is_closed_on(node, record.group) => CopyState::Unusable,
+                        Err(_) if self.broker.view.is_closed_on(node, record.group) => {
+                            CopyState::Unusable
+                        }
                         Err(InquiryError::Unsupported) => CopyState::Unsupported,
                         Err(_) => CopyState::Unknown,
                     },
@@ -195,7 +185,7 @@ impl RecoveryCheck {
     }
 
     pub(crate) async fn own_copy_state(&self, group: GroupId) -> CopyState {
-        if let Some(Some(log)) = self.view.waiting_logs.read().get(&group) {
+        if let Some(Some(log)) = self.broker.view.waiting_logs.read().get(&group) {
             return CopyState::Readable {
                 last: (log.last.term.0, log.last.index.0),
                 leads: false,
@@ -203,9 +193,9 @@ impl RecoveryCheck {
         }
 
         // Read this first: while its log is replayed, a replica describes only the part that was read.
-        let is_open = self.view.leaderships().has_own(group);
-        match self.replicas.report(group).await {
-            _ if self.view.failure(group).is_some() => CopyState::Unusable,
+        let is_open = self.broker.view.leaderships().has_own(group);
+        match self.broker.replicas.report(group).await {
+            _ if self.broker.view.failure(group).is_some() => CopyState::Unusable,
             ReplicaReport::Open(replica) if is_open => CopyState::Readable {
                 last: (replica.last.term.0, replica.last.index.0),
                 leads: replica.role == Role::Leader,

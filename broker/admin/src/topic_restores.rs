@@ -15,58 +15,31 @@ mod supervisor;
 use crate::OperationError;
 use crate::backups::check_not_excluded;
 use limits::ERRORS_MAX;
-use raftline_common::clock::Clock;
-use raftline_engine::view::NodeView;
 use raftline_proto::backup_api as api;
 use raftline_proto::ids::{NodeId, TopicId};
 use raftline_proto::links::TopicRestore;
-use raftline_services::batches::BatchValidator;
 use raftline_services::broker::Broker;
-use raftline_services::cluster::Cluster;
-use raftline_services::forward::Forwarder;
-use raftline_services::groups::router::GroupRouter;
 use raftline_services::inquiry::Inquiry;
-use raftline_services::partitions::Partitions;
-use raftline_services::shares::ShareGroups;
-use raftline_services::tables::Tables;
+use raftline_services::tiering::BudgetedChunks;
 use raftline_services::tiering::restore_progress::RestoreStatus;
-use raftline_services::tiering::{BudgetedChunks, Tiering};
 use raftline_shard::image::MetadataImage;
 use raftline_shard::types::{ControllerCommand, DisplayName, LinkAction, LinkCommand};
-use raftline_tiering::backup::{self, Backup, BackupId};
+use raftline_tiering::backup::{self, Backup};
 use raftline_tiering::bucket::Bucket;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The service for `raftline topic restore`.
 pub struct TopicRestores {
+    broker: Arc<Broker>,
     node: NodeId,
-    view: Arc<NodeView>,
-    clock: Clock,
-    batches: Arc<BatchValidator>,
-    cluster: Arc<Cluster>,
-    group_router: Arc<GroupRouter>,
-    forwarder: Arc<Forwarder>,
-    partitions: Arc<Partitions>,
-    shares: Arc<ShareGroups>,
-    tables: Arc<Tables>,
-    tiering: Arc<Tiering>,
 }
 
 impl TopicRestores {
-    pub(crate) fn new(broker: &Broker) -> Self {
+    pub(crate) fn new(broker: &Arc<Broker>) -> Self {
         Self {
+            broker: Arc::clone(broker),
             node: broker.identity.node(),
-            view: Arc::clone(&broker.view),
-            clock: broker.clock,
-            batches: Arc::clone(&broker.batches),
-            cluster: Arc::clone(&broker.cluster),
-            group_router: Arc::clone(&broker.group_router),
-            forwarder: Arc::clone(&broker.forwarder),
-            partitions: Arc::clone(&broker.partitions),
-            shares: Arc::clone(&broker.shares),
-            tables: Arc::clone(&broker.tables),
-            tiering: Arc::clone(&broker.tiering),
         }
     }
 
@@ -78,7 +51,7 @@ impl TopicRestores {
         &self,
         request: api::RestoreTopicRequest,
     ) -> Result<api::RestoreTopicResponse, OperationError> {
-        check_not_excluded(&self.view, self.node)?;
+        check_not_excluded(&self.broker.view, self.node)?;
         let image = self.confirmed_image().await?;
         let plan = Box::pin(self.plan(&image, &request)).await?;
         let name = plan.response.topic.clone();
@@ -102,9 +75,9 @@ impl TopicRestores {
             restore: Arc::new(plan.restore),
         }));
         if request.dry_run {
-            self.cluster.validate(&command)?;
+            self.broker.cluster.validate(&command)?;
         } else {
-            self.cluster.execute(command, None).await?;
+            self.broker.cluster.execute(command, None).await?;
         }
         Ok(plan.response)
     }
@@ -117,7 +90,7 @@ impl TopicRestores {
         &self,
         request: api::DescribeTopicRestoreRequest,
     ) -> Result<api::DescribeTopicRestoreResponse, OperationError> {
-        check_not_excluded(&self.view, self.node)?;
+        check_not_excluded(&self.broker.view, self.node)?;
         let image = self.confirmed_image().await?;
         let topic = image.topics.named(&request.topic);
         let restore = topic.and_then(|topic| topic.link.as_ref()?.restore.as_ref());
@@ -160,9 +133,10 @@ impl TopicRestores {
 
     /// Asks all brokers about a topic's tasks. The report with the highest term counts.
     async fn statuses(&self, topic: TopicId) -> BTreeMap<Option<u32>, RestoreStatus> {
-        let nodes: Vec<_> = self.view.image().brokers.keys().copied().collect();
+        let nodes: Vec<_> = self.broker.view.image().brokers.keys().copied().collect();
         let inquiry = Inquiry::Restore(topic.to_string());
         let answers = self
+            .broker
             .forwarder
             .inquire_all::<Vec<RestoreStatus>>(nodes, &inquiry)
             .await;
@@ -189,6 +163,7 @@ impl TopicRestores {
         work: impl FnOnce() -> Result<T, OperationError> + Send + 'static,
     ) -> Result<T, OperationError> {
         let outcome = self
+            .broker
             .batches
             .run_on_pool(&Arc::from("topic-restore"), work)
             .await;
@@ -196,22 +171,23 @@ impl TopicRestores {
     }
 
     async fn confirmed_image(&self) -> Result<Arc<MetadataImage>, OperationError> {
-        let image = self.cluster.confirmed_image(None).await?;
+        let image = self.broker.cluster.confirmed_image(None).await?;
         image.ok_or_else(|| unavailable("this broker's metadata is not current: try again"))
     }
 
     fn bucket(&self) -> Result<&Arc<dyn Bucket>, OperationError> {
-        self.tiering.bucket().ok_or_else(|| self.no_bucket())
+        self.broker.tiering.bucket().ok_or_else(|| self.no_bucket())
     }
 
     /// Fails unless this broker's bucket has the cluster's marker now.
     async fn verify_bucket(&self) -> Result<(), OperationError> {
-        let guard = self.tiering.guard().ok_or_else(|| self.no_bucket())?;
+        let tiering = &self.broker.tiering;
+        let guard = tiering.guard().ok_or_else(|| self.no_bucket())?;
         Ok(guard.verify().await?)
     }
 
     fn chunks(&self) -> Result<BudgetedChunks, OperationError> {
-        self.tiering.chunks().ok_or_else(|| self.no_bucket())
+        self.broker.tiering.chunks().ok_or_else(|| self.no_bucket())
     }
 
     fn no_bucket(&self) -> OperationError {

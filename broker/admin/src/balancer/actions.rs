@@ -37,7 +37,7 @@ impl BalancerService {
         for batch in actions.chunks(ACTIONS_AT_ONCE) {
             let mut submissions = Vec::new();
             for action in batch {
-                submissions.push(self.audit.on_behalf(&author, self.submit(action)));
+                submissions.push(self.broker.audit.on_behalf(&author, self.submit(action)));
             }
 
             join_all(submissions).await;
@@ -45,8 +45,8 @@ impl BalancerService {
     }
 
     async fn submit(&self, action: &Action) {
-        let command = action.command(self.clock.now());
-        let work = Box::pin(self.cluster.execute_locally(command));
+        let command = action.command(self.broker.clock.now());
+        let work = Box::pin(self.broker.cluster.execute_locally(command));
 
         match audit::recorded(|| audited_changes(action), work, changes::command_outcome).await {
             Ok(_) => self.note_accepted(action),

@@ -49,18 +49,18 @@ impl BalancerService {
     pub(super) async fn follow_terms(self: &Arc<Self>) {
         loop {
             self.wait_until(|| {
-                self.forwarder.controller_term().is_some()
-                    && self.view.with_image(|image| image.cluster.is_some())
+                self.broker.forwarder.controller_term().is_some()
+                    && self.broker.view.with_image(|image| image.cluster.is_some())
             })
             .await;
-            let Some(term) = self.forwarder.controller_term() else {
+            let Some(term) = self.broker.forwarder.controller_term() else {
                 continue;
             };
 
             tokio::select! {
                 // A deposed balancer must not submit another command.
                 biased;
-                () = self.wait_until(|| self.forwarder.controller_term() != Some(term)) => {}
+                () = self.wait_until(|| self.broker.forwarder.controller_term() != Some(term)) => {}
                 () = Box::pin(self.run_term()) => {}
             }
 
@@ -76,11 +76,11 @@ impl BalancerService {
     ) -> T {
         let mut balancer = Arc::clone(&driver.balancer).lock_owned().await;
 
-        let image = self.view.image();
+        let image = self.broker.view.image();
         let alive = self.alive();
-        let conditions = self.view.conditions();
+        let conditions = self.broker.view.conditions();
         let reports = driver.reports.lock().clone();
-        let now = self.clock.now();
+        let now = self.broker.clock.now();
 
         let task = tokio::task::spawn_blocking(move || {
             let observation = Observation {
@@ -136,7 +136,7 @@ impl BalancerService {
 
     /// Waits until this broker's metadata has every committed change.
     async fn catch_up(&self) {
-        while !matches!(self.cluster.confirmed_image(None).await, Ok(Some(_))) {
+        while !matches!(self.broker.cluster.confirmed_image(None).await, Ok(Some(_))) {
             sleep(CONFIRMATION_RETRY_PAUSE).await;
         }
     }

@@ -76,7 +76,7 @@ impl BalancerService {
 
         loop {
             add_traffic(&mut machine_totals, self.load.machines.take_traffic());
-            self.view.with_image(|image| {
+            self.broker.view.with_image(|image| {
                 machine_totals.retain(|group, _| !image.deleted_groups.contains(*group))
             });
 
@@ -84,9 +84,9 @@ impl BalancerService {
             totals.extend(machine_totals.clone());
 
             let interval = self.report_interval();
-            let rates = meter.update(self.clock.monotonic(), interval, totals);
+            let rates = meter.update(self.broker.clock.monotonic(), interval, totals);
             *self.load.rates.lock() = rates.into_iter().collect();
-            self.view.set_capacity(self.load.free_capacity());
+            self.broker.view.set_capacity(self.load.free_capacity());
 
             let _ = timeout(
                 interval,
@@ -110,6 +110,7 @@ impl BalancerService {
             ReplicaLoad {
                 group,
                 is_leader: self
+                    .broker
                     .view
                     .leader(group)
                     .is_some_and(|known| known.role == Role::Leader),
@@ -129,7 +130,7 @@ impl BalancerService {
             .collect();
 
         let disk = host::disk(load.identity.directory());
-        let trash_bytes = self.view.counts.trash_bytes.load(Relaxed);
+        let trash_bytes = self.broker.view.counts.trash_bytes.load(Relaxed);
 
         LoadReport {
             version: format!("{}/{FEATURE_LEVEL_MAX}", env!("CARGO_PKG_VERSION")),
@@ -147,7 +148,7 @@ impl BalancerService {
 
     /// Returns the brokers that are up, including this one.
     pub(super) fn alive(&self) -> BTreeSet<NodeId> {
-        let mut alive = self.view.alive();
+        let mut alive = self.broker.view.alive();
         alive.insert(self.node);
         alive
     }

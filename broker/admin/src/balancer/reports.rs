@@ -41,7 +41,7 @@ impl BalancerService {
                 }
             }
 
-            self.view.with_image(|image| {
+            self.broker.view.with_image(|image| {
                 driver
                     .reports
                     .lock()
@@ -70,10 +70,9 @@ impl BalancerService {
 
     /// Stores a broker's report. Returns false if it sends none, as an older release does.
     async fn fetch_report(&self, driver: &Driver, node: NodeId, wait: Duration) -> bool {
-        let request = self.forwarder.ask_service::<LoadAnswer, OperationError>(
-            node,
-            Inquiry::Balancer(BalancerInquiry::Load),
-        );
+        let inquiry = Inquiry::Balancer(BalancerInquiry::Load);
+        let forwarder = &self.broker.forwarder;
+        let request = forwarder.ask_service::<LoadAnswer, OperationError>(node, inquiry);
         let Ok(Ok(answer)) = timeout(wait, request).await else {
             return false;
         };
@@ -82,7 +81,7 @@ impl BalancerService {
         let previous = driver
             .reports
             .lock()
-            .insert(node, (self.clock.monotonic(), report));
+            .insert(node, (self.broker.clock.monotonic(), report));
         if previous.is_none() {
             driver.wake.notify_one();
         }
@@ -92,7 +91,8 @@ impl BalancerService {
 
     fn reporting_brokers(&self) -> BTreeSet<NodeId> {
         let mut brokers = self.alive();
-        self.view
+        self.broker
+            .view
             .with_image(|image| brokers.retain(|node| image.brokers.contains_key(node)));
         brokers
     }

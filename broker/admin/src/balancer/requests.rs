@@ -28,7 +28,7 @@ impl BalancerService {
         let driver = self.own_driver()?;
 
         // The metadata is read first, so that the status includes the end of a rebalance that it shows as ended.
-        let image = self.view.image();
+        let image = self.broker.view.image();
         Ok(descriptions::description(
             self.node,
             &image,
@@ -44,7 +44,7 @@ impl BalancerService {
         request: api::PlanRequest,
     ) -> Result<api::PlanResponse, OperationError> {
         let driver = self.own_driver()?;
-        let task = task(&request, &self.view.image())?;
+        let task = task(&request, &self.broker.view.image())?;
 
         let _turn = take_turn(&driver.previews).await?;
         let unreported = self.refresh_reports(&driver).await;
@@ -62,7 +62,7 @@ impl BalancerService {
         let driver = self.own_driver()?;
         self.refresh_reports(&driver).await;
 
-        let now = self.clock.now().wall.0;
+        let now = self.broker.clock.now().wall.0;
         let previous = self
             .update(|state| {
                 state.requested_at.get_or_insert(now);
@@ -88,7 +88,7 @@ impl BalancerService {
             .as_ref()
             .is_some_and(|rebalance| rebalance.state == RebalanceState::Running);
 
-        let now = self.clock.now().wall.0;
+        let now = self.broker.clock.now().wall.0;
         let previous = self
             .update(|state| {
                 state.requested_at = None;
@@ -110,12 +110,12 @@ impl BalancerService {
         &self,
         request: api::ConfigureRequest,
     ) -> Result<api::ConfigureResponse, OperationError> {
-        self.update(|state| configure(state, &request, &self.view.image()))
+        self.update(|state| configure(state, &request, &self.broker.view.image()))
             .await?;
         let changes = changed_fields(&request);
         tracing::info!(event_type = "balancer_configured", %changes, "an operator configured the balancer");
 
-        let image = self.view.image();
+        let image = self.broker.view.image();
         Ok(api::ConfigureResponse {
             settings: Some(descriptions::settings(&image.balancer.settings)),
             drained: ids(&image.balancer.drained),
@@ -128,11 +128,11 @@ impl BalancerService {
         change: impl Fn(&mut BalancerState),
     ) -> Result<BalancerState, OperationError> {
         let driver = self.own_driver()?;
-        check_level(self.view.image().feature_level)?;
+        check_level(self.broker.view.image().feature_level)?;
         let _turn = take_turn(&driver.updates).await?;
 
         for _ in 0..UPDATE_ATTEMPTS {
-            let expected = BalancerState::clone(&self.view.image().balancer);
+            let expected = BalancerState::clone(&self.broker.view.image().balancer);
             let mut state = expected.clone();
             change(&mut state);
 
@@ -140,12 +140,12 @@ impl BalancerService {
                 expected: expected.clone(),
                 state,
             });
-            let result = Box::pin(self.cluster.execute_locally(command)).await;
+            let result = Box::pin(self.broker.cluster.execute_locally(command)).await;
             driver.wake.notify_one();
 
             match result {
                 Ok(_) => return Ok(expected),
-                Err(_) if *self.view.image().balancer != expected => {}
+                Err(_) if *self.broker.view.image().balancer != expected => {}
                 Err(refused) => return Err(refused.into()),
             }
         }

@@ -12,14 +12,15 @@ impl BalancerService {
     /// Returns the warnings about the whole cluster. Only the controller has any.
     pub(crate) fn warnings(&self) -> Vec<BalancerWarning> {
         self.status().map_or_else(Vec::new, |status| {
-            warnings(&self.view.image().balancer, &status)
+            warnings(&self.broker.view.image().balancer, &status)
         })
     }
 
     /// Returns whether this broker is the controller, and a fault keeps its balancer from working.
     pub(crate) fn is_paused(&self) -> bool {
-        self.status()
-            .is_some_and(|status| blocking_pause(&self.view.image().balancer, &status).is_some())
+        self.status().is_some_and(|status| {
+            blocking_pause(&self.broker.view.image().balancer, &status).is_some()
+        })
     }
 }
 

@@ -38,7 +38,7 @@ impl Inspection {
             .take(EXCERPTS_MAX)
             .map(|(group, _)| GroupId(*group))
             .collect();
-        let peek = |query| self.partitions.peek_offsets(&groups, query);
+        let peek = |query| self.broker.partitions.peek_offsets(&groups, query);
         let end = match isolation {
             Isolation::ReadUncommitted => OffsetQuery::Latest,
             Isolation::ReadCommitted => OffsetQuery::LastStable,
@@ -91,10 +91,11 @@ impl Inspection {
         for some in places.chunks(PARTITIONS_AT_ONCE) {
             let groups: Vec<_> = some.iter().map(|(group, _)| GroupId(*group)).collect();
             let starts = self
+                .broker
                 .partitions
                 .peek_offsets(&groups, OffsetQuery::Earliest)
                 .await;
-            let ends = self.partitions.peek_offsets(&groups, end).await;
+            let ends = self.broker.partitions.peek_offsets(&groups, end).await;
 
             for ((&(group, from), start), end) in some.iter().zip(starts).zip(ends) {
                 let offsets = async {
@@ -118,7 +119,8 @@ impl Inspection {
             BrowseFrom::Offset(offset) => offset,
             BrowseFrom::Last(count) => all.end.saturating_sub(count),
             BrowseFrom::Time(time) => number(
-                self.partitions
+                self.broker
+                    .partitions
                     .peek_offset(group, OffsetQuery::AtOrAfter(Timestamp(time)))
                     .await?,
             ),
@@ -144,13 +146,13 @@ impl Inspection {
                 from,
                 bytes_min: 1,
                 bytes_max: guess.clamp(1, BROWSED_BYTES - size(&batches)),
-                deadline: self.clock.monotonic(),
+                deadline: self.broker.clock.monotonic(),
                 served_by: ServedBy::Leader,
                 known_term: None,
                 isolation,
             };
 
-            let found = match self.partitions.peek(fetch).await {
+            let found = match self.broker.partitions.peek(fetch).await {
                 Ok(found) => found.batches,
                 Err(why) if batches.is_empty() => return Err(why),
                 // The next page starts at this offset and reports the error.

@@ -7,11 +7,9 @@ use raftline_coordinators::consumer_groups::types::ListGroups;
 use raftline_engine::telemetry::counters::DistributionSnapshot;
 use raftline_proto::ids::{NodeId, TopicId};
 use raftline_proto::time::Monotonic;
-use raftline_services::groups::GroupCoordinators;
 use raftline_services::inquiry::Inquiry;
 use raftline_services::inquiry::documents::{BrokerHistory, HistorySample};
 use raftline_services::partitions::traffic::Volume;
-use raftline_services::replicas::ReplicaQueries;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
@@ -49,17 +47,15 @@ impl Inspection {
     }
 
     /// Takes a sample at the end of every interval, until the task is aborted.
-    pub(crate) async fn record_history(
-        self: Arc<Self>,
-        groups: Arc<GroupCoordinators>,
-        replicas: Arc<ReplicaQueries>,
-    ) {
+    pub(crate) async fn record_history(self: Arc<Self>) {
+        let groups = &self.broker.groups;
+        let replicas = &self.broker.replicas;
         let mut before = self.read_counters();
         let mut disk_bytes = 0;
         let mut measure_from = Monotonic::ZERO;
 
         loop {
-            let wall = self.clock.now().wall.0;
+            let wall = self.broker.clock.now().wall.0;
             let wait = INTERVAL_MS - wall.rem_euclid(INTERVAL_MS);
 
             // A timer that fires a little early must not cause a second sample for the same interval.
@@ -82,7 +78,7 @@ impl Inspection {
                 .await;
 
             here.groups.truncate(GROUPS_MAX);
-            let lags = lags(&self.view, &groups, &replicas, &here.groups).await;
+            let lags = lags(&self.broker.view, groups, replicas, &here.groups).await;
 
             if now.at >= measure_from {
                 let (log_count, bytes) = self.measure_logs().await;
@@ -125,14 +121,15 @@ impl Inspection {
 
     /// Updates the copies of all brokers' samples, and returns the brokers that answered.
     async fn copy_histories(self: &Arc<Self>, inquiry: &Inquiry) -> Vec<NodeId> {
-        let nodes: Vec<_> = self.view.image().brokers.keys().copied().collect();
+        let nodes: Vec<_> = self.broker.view.image().brokers.keys().copied().collect();
         let answers = self
+            .broker
             .forwarder
             .inquire_all::<Vec<HistorySample>>(nodes, inquiry)
             .await;
 
         let mut history = self.history.lock();
-        history.expire_copies(self.clock.now().wall.0 / 1000);
+        history.expire_copies(self.broker.clock.now().wall.0 / 1000);
 
         let mut answering = Vec::new();
         for (node, answer) in answers {
@@ -144,8 +141,12 @@ impl Inspection {
     }
 
     fn read_counters(&self) -> CounterReading {
-        let traffic = self.partitions.traffic.by_topic(&self.view.image());
-        let latencies = self.partitions.traffic.latencies.read();
+        let traffic = self
+            .broker
+            .partitions
+            .traffic
+            .by_topic(&self.broker.view.image());
+        let latencies = self.broker.partitions.traffic.latencies.read();
         let latency = latencies
             .values()
             .map(|topic| topic.committed.snapshot())
@@ -155,7 +156,7 @@ impl Inspection {
             });
 
         CounterReading {
-            at: self.clock.monotonic(),
+            at: self.broker.clock.monotonic(),
             traffic,
             latency,
         }

@@ -130,11 +130,11 @@ impl Inspection {
         topics: &[&Arc<TopicImage>],
         seen: &mut usize,
     ) -> PartitionCounts {
-        let outlook = self.liveness.snapshot();
+        let outlook = self.broker.liveness.snapshot();
         let mut counts = PartitionCounts::default();
         for topic in topics {
             for record in &topic.partitions {
-                let (leader, in_sync) = self.liveness.leader_and_in_sync(&outlook, record);
+                let (leader, in_sync) = self.broker.liveness.leader_and_in_sync(&outlook, record);
                 counts.under_replicated +=
                     usize::from(in_sync.len() < record.replicas.len() + record.awaited().count());
                 counts.leaderless += usize::from(leader.is_none());
@@ -158,7 +158,7 @@ impl Inspection {
         let mut problems = self.health.not_ready();
         problems.extend(messages(&found.problems));
 
-        let [_, received_bytes, _, sent_bytes] = self.partitions.traffic.total();
+        let [_, received_bytes, _, sent_bytes] = self.broker.partitions.traffic.total();
         BrokerReport {
             version: status.version,
             uptime_ms: status.uptime_ms,
@@ -167,7 +167,7 @@ impl Inspection {
             sent_bytes,
             problems,
             warnings: messages(&found.warnings),
-            not_safe_to_stop: self.stop_verdict(self.clock.monotonic()),
+            not_safe_to_stop: self.stop_verdict(self.broker.clock.monotonic()),
         }
     }
 
@@ -175,7 +175,7 @@ impl Inspection {
     /// `None` if the cached result predates the cluster's last change.
     fn stop_verdict(self: &Arc<Self>, now: Monotonic) -> Option<Vec<String>> {
         let mut verdict = self.survey.verdict.lock();
-        let changes = self.view.change_count();
+        let changes = self.broker.view.change_count();
         let found = verdict
             .found
             .clone()

@@ -24,16 +24,18 @@ pub struct TopicUsage {
 
 impl Inspection {
     pub(super) async fn own_usage(&self) -> BTreeMap<String, TopicUsage> {
-        let image = self.view.image();
-        let own = Some(self.identity.node());
+        let image = self.broker.view.image();
+        let own = Some(self.broker.identity.node());
         let mut usage = BTreeMap::<&str, TopicUsage>::new();
         let mut led = Vec::new();
         let rates = self.history.lock().rates.clone();
 
         for topic in image.topics.iter() {
             let groups = topic.partitions.iter().map(|partition| partition.group);
-            let is_led =
-                |group: &GroupId| self.view.leader(*group).and_then(|known| known.leader) == own;
+            let is_led = |group: &GroupId| {
+                let known = self.broker.view.leader(*group);
+                known.and_then(|known| known.leader) == own
+            };
             led.extend(groups.filter(is_led).map(|group| (&*topic.name, group)));
             if let Some([records, ..]) = rates.get(&topic.id) {
                 usage.entry(&topic.name).or_default().rate = *records;
@@ -56,6 +58,7 @@ impl Inspection {
                     let total = usage.entry(name).or_default();
                     total.bytes += log_bytes;
                     total.remote_bytes += self
+                        .broker
                         .tiering
                         .status(*group)
                         .map_or(0, |status| status.remote_bytes);

@@ -58,14 +58,15 @@ impl Inspection {
             precondition,
             durability: Durability::Quorum,
             arrival: Arrival {
-                at: self.clock.monotonic(),
+                at: self.broker.clock.monotonic(),
                 trace: None,
             },
-            deadline: self.clock.after(FORWARD_TIMEOUT / 2),
+            deadline: self.broker.clock.after(FORWARD_TIMEOUT / 2),
         };
 
         let (sender, reply) = oneshot::channel();
-        self.partitions
+        self.broker
+            .partitions
             .append(writable, append, ReplySink::One(sender))
             .await
             .map_err(|_| rejected(BUSY))?;
@@ -118,9 +119,10 @@ impl Inspection {
 
     async fn delete_one(&self, topic: &str, group: GroupId, up_to: Offset) -> WriteOutcome {
         let topic = self.topic_with(topic, group)?;
-        let deadline = self.clock.after(FORWARD_TIMEOUT / 2);
+        let deadline = self.broker.clock.after(FORWARD_TIMEOUT / 2);
         let writable = Writable::of(&topic).map_err(rejected)?;
         let deleted = self
+            .broker
             .partitions
             .delete_records(writable, group, DeleteUpTo::Offset(up_to), deadline)
             .await;
@@ -171,6 +173,7 @@ impl Inspection {
         };
 
         let mut admitted = self
+            .broker
             .transactions
             .admit_batches(sender, &[participant])
             .await;
@@ -185,7 +188,7 @@ impl Inspection {
 
     /// Looks up a topic, and checks that it was not recreated since the sender chose the Raft group.
     fn topic_with(&self, name: &str, group: GroupId) -> Result<Arc<TopicImage>, WriteFailure> {
-        let topic = self.view.image().topics.named(name).cloned();
+        let topic = self.broker.view.image().topics.named(name).cloned();
         topic
             .filter(|it| it.partitions.iter().any(|it| it.group == group))
             .ok_or_else(|| rejected(MOVED))

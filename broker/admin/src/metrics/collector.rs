@@ -93,7 +93,7 @@ impl Metrics {
     }
 
     fn gather_cluster(&self, found: &mut SampleSet) {
-        let image = self.view.image();
+        let image = self.broker.view.image();
         let outlook = self.broker.liveness.snapshot();
         found.by("raftline_build_info", env!("CARGO_PKG_VERSION"), 1);
 
@@ -110,6 +110,7 @@ impl Metrics {
         );
 
         let leads = self
+            .broker
             .view
             .leader(GroupId::COORDINATOR)
             .is_some_and(|known| known.role == Role::Leader);
@@ -132,13 +133,13 @@ impl Metrics {
     }
 
     async fn gather_followers(&self, found: &mut SampleSet) {
-        for group in self.view.counts.most_behind(LAGGING_MAX) {
+        for group in self.broker.view.counts.most_behind(LAGGING_MAX) {
             let ReplicaReport::Open(led) = self.broker.replicas.report(group).await else {
                 continue;
             };
 
-            let partition = self.view.name_of(group);
-            let now = self.clock.monotonic();
+            let partition = self.broker.view.name_of(group);
+            let now = self.broker.clock.monotonic();
             for follower in &led.followers {
                 let labels = [&*partition, &follower.node.to_string()];
                 found.put(
@@ -322,6 +323,7 @@ impl Metrics {
         );
 
         let queued: Vec<u64> = self
+            .broker
             .peers
             .queued_bytes()
             .into_iter()
@@ -336,7 +338,7 @@ impl Metrics {
     }
 
     fn gather_engine(&self, found: &mut SampleSet) {
-        let counts = &self.view.counts;
+        let counts = &self.broker.view.counts;
         let mut turns = Distribution::default().snapshot();
         for (shard, own) in &*counts.turns.lock() {
             let own = own.snapshot();
@@ -369,7 +371,10 @@ impl Metrics {
 
         found.set("raftline_synced_files", counts.synced_files.get());
         found.set("raftline_journaled_appends", counts.journaled_appends.get());
-        found.set("raftline_produce_window_bytes", self.view.window.size());
+        found.set(
+            "raftline_produce_window_bytes",
+            self.broker.view.window.size(),
+        );
         found.set("raftline_log_appended_bytes", counts.appended_bytes.get());
         found.set("raftline_log_fetched_bytes", counts.fetched_bytes.get());
         found.set("raftline_partition_fetches", counts.partition_fetches.get());
@@ -379,7 +384,7 @@ impl Metrics {
         found.set("raftline_leaderships_won", counts.leaderships_won.get());
         found.set("raftline_leadership_transfers", counts.transfers.get());
 
-        let alarms = self.view.alarms().kinds;
+        let alarms = self.broker.view.alarms().kinds;
         // Report zeros too, or an alert on the counter's increase would miss the first alarm.
         for kind in ShardAlarm::KINDS {
             found.by(
@@ -389,11 +394,11 @@ impl Metrics {
             );
         }
 
-        let drops = &self.view.drops;
+        let drops = &self.broker.view.drops;
         for (reason, count) in [
             ("unknown_group", drops.to_unknown_groups()),
             ("closed_group", drops.to_closed_groups()),
-            ("busy_peer", self.peers.dropped()),
+            ("busy_peer", self.broker.peers.dropped()),
             ("damaged", drops.damaged()),
         ] {
             found.by("raftline_messages_dropped", reason, count);
@@ -403,16 +408,17 @@ impl Metrics {
             found.by("raftline_partition_refusals", reason, count);
         }
 
-        let alive = self.view.alive();
+        let alive = self.broker.view.alive();
         let mut round_trips = counts.round_trips();
         let leads = |group| {
-            self.view
+            self.broker
+                .view
                 .leader(group)
                 .is_some_and(|known| known.role == Role::Leader)
         };
         let lacking = counts.lag_by_peer(leads);
 
-        for (peer, bytes) in self.peers.queued_bytes() {
+        for (peer, bytes) in self.broker.peers.queued_bytes() {
             let name = peer.to_string();
             found.by("raftline_peer_up", &name, alive.contains(&peer).into());
             found.by("raftline_peer_queued_bytes", &name, bytes);
@@ -430,16 +436,16 @@ impl Metrics {
 
         found.set(
             "raftline_clock_doubted",
-            self.view.is_clock_doubted().into(),
+            self.broker.view.is_clock_doubted().into(),
         );
     }
 
     #[allow(clippy::cast_precision_loss, reason = "for people")]
     fn gather_host(&self, found: &mut SampleSet) {
-        let disk = host::disk(self.identity.directory());
+        let disk = host::disk(self.broker.identity.directory());
         found.set("raftline_disk_size_bytes", disk.size_bytes);
         found.set("raftline_disk_free_bytes", disk.free_bytes);
-        found.set("raftline_disk_reserve_bytes", self.reserve_bytes);
+        found.set("raftline_disk_reserve_bytes", self.broker.reserve_bytes);
         found.set("raftline_disk_files_free", disk.files_free);
         found.set("raftline_memory_limit_bytes", host::memory_limit());
 
@@ -459,7 +465,7 @@ impl Metrics {
 
         // Computed once, so that the value does not change when the wall clock is set.
         let began = self.began.get_or_init(|| {
-            let now = self.clock.now();
+            let now = self.broker.clock.now();
             (now.wall.0 as f64 / 1e3 - now.monotonic.0 as f64 / 1e6).floor()
         });
         found.put(

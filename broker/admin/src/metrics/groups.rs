@@ -52,7 +52,7 @@ impl Metrics {
 
     async fn lags<'g>(&self, groups: &'g [GroupListing]) -> Vec<(&'g str, u64)> {
         lags(
-            &self.view,
+            &self.broker.view,
             &self.broker.groups,
             &self.broker.replicas,
             groups,

@@ -19,7 +19,7 @@ impl Metrics {
     pub(super) fn gather_links(&self, found: &mut SampleSet) {
         let summary = self.links.summary(None);
         let copied = self.links.progress.copied_bytes();
-        let now = self.clock.now().wall;
+        let now = self.broker.clock.now().wall;
 
         let mut links: BTreeMap<&str, Totals> = BTreeMap::new();
         for status in &summary.partitions {
@@ -36,7 +36,7 @@ impl Metrics {
         }
 
         // The metadata decides which links have series, so that those of a deleted link disappear.
-        let image = self.view.image();
+        let image = self.broker.view.image();
         for link in image.links.iter() {
             let name = link.name.as_str();
             let totals = links.remove(name).unwrap_or_default();

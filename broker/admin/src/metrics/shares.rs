@@ -76,7 +76,7 @@ impl Metrics {
     async fn share_gauges(&self, group: String) -> Option<(String, [u64; GAUGES.len()])> {
         let description = self.broker.shares.describe(&group).await.ok()?;
         let statuses = self.broker.shares.statuses(&description).await;
-        let now = self.clock.now().wall;
+        let now = self.broker.clock.now().wall;
         let sum = |count: fn(&PartitionStatus) -> u32| {
             statuses.iter().map(|status| u64::from(count(status))).sum()
         };

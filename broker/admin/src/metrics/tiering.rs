@@ -66,7 +66,7 @@ impl Metrics {
         if let Some(summary) = &summary {
             found.set(
                 "raftline_backup_age_seconds",
-                summary.age_ms(self.clock.now().wall.0) / 1000,
+                summary.age_ms(self.broker.clock.now().wall.0) / 1000,
             );
         }
         if (summary.is_some() || tiering.store.is_some())

@@ -8,9 +8,9 @@ use std::cmp::Reverse;
 
 impl Metrics {
     pub(super) async fn gather_partitions(&self, found: &mut SampleSet) {
-        let image = self.view.image();
+        let image = self.broker.view.image();
         let outlook = self.broker.liveness.snapshot();
-        let own = self.identity.node();
+        let own = self.broker.identity.node();
         let mut topics = Vec::with_capacity(image.topics.len());
         let mut partitions = 0;
 
@@ -25,6 +25,7 @@ impl Metrics {
                 }
 
                 let leader = self
+                    .broker
                     .view
                     .leader(record.group)
                     .and_then(|known| known.leader);
@@ -33,7 +34,10 @@ impl Metrics {
 
                 if leader == Some(own) {
                     led += 1;
-                    let in_sync = outlook.replicas(&self.view, record, leader).in_sync.len();
+                    let in_sync = outlook
+                        .replicas(&self.broker.view, record, leader)
+                        .in_sync
+                        .len();
                     lacking +=
                         u64::from(in_sync < record.replicas.len() + record.awaited().count());
                 }
@@ -74,11 +78,11 @@ impl Metrics {
             .flat_map(|topic| &topic.partitions)
             .filter(|it| it.replicas.contains(&own));
         found.count("raftline_replicas", held.count());
-        found.count("raftline_replicas_closed", self.view.closed().len());
+        found.count("raftline_replicas_closed", self.broker.view.closed().len());
     }
 
     pub(super) fn gather_traffic(&self, found: &mut SampleSet) {
-        let image = self.view.image();
+        let image = self.broker.view.image();
         // Lock before reading the counters, so that an older reading cannot be applied after a newer one.
         let mut shares = self.shares.lock();
         let (busiest, others) = shares.of(
@@ -124,7 +128,7 @@ impl Metrics {
 
     pub(super) async fn gather_sizes(&self, found: &mut SampleSet) {
         let shards = self.shards.sizes().await;
-        let image = self.view.image();
+        let image = self.broker.view.image();
         let logs: foldhash::HashMap<GroupId, u64> = shards
             .iter()
             .flat_map(|it| it.logs.iter().copied())
@@ -150,7 +154,7 @@ impl Metrics {
         for peer in image
             .brokers
             .keys()
-            .filter(|node| **node != self.identity.node())
+            .filter(|node| **node != self.broker.identity.node())
         {
             found.by(
                 "raftline_peer_in_flight_bytes",

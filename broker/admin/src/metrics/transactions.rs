@@ -40,7 +40,7 @@ impl Metrics {
         image: &MetadataImage,
         since: &foldhash::HashMap<GroupId, Monotonic>,
     ) {
-        let now = self.clock.monotonic();
+        let now = self.broker.clock.monotonic();
         let ages = image
             .topics
             .iter()

@@ -21,7 +21,10 @@ impl Task {
             return Ok(ControlFlow::Continue(()));
         }
 
-        if Box::pin(service.tables.check_linked(topic)).await.is_err() {
+        if Box::pin(service.broker.tables.check_linked(topic))
+            .await
+            .is_err()
+        {
             return Err(unavailable(
                 "the table is still loading, or --before-offset cut it in the middle of a change",
             ));
@@ -34,6 +37,7 @@ impl Task {
         let topics = vec![(topic.linked_topic(), ends)];
         let command = LinkCommand::for_restore(LinkAction::FinishCutover { topics });
         service
+            .broker
             .cluster
             .execute(ControllerCommand::Link(command), None)
             .await?;

@@ -128,7 +128,7 @@ impl TopicRestores {
                 copy.offsets.push((commit, -1));
             }
         }
-        if copy.offsets.is_empty() || self.shares.exists(group).await {
+        if copy.offsets.is_empty() || self.broker.shares.exists(group).await {
             return Ok(());
         }
 
@@ -156,7 +156,8 @@ impl TopicRestores {
         &self,
         request: GroupRequest,
     ) -> Result<Result<GroupResponse, GroupError>, OperationError> {
-        let reply = Box::pin(self.group_router.ask_group_coordinator(request, None)).await?;
+        let router = &self.broker.group_router;
+        let reply = Box::pin(router.ask_group_coordinator(request, None)).await?;
         Ok(reply.answer)
     }
 }

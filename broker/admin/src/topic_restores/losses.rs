@@ -30,9 +30,10 @@ impl TopicRestores {
         store_marks(bucket, restore.cluster, (listed.id, listed.time), &findings).await?;
 
         // This updates the controller's warnings. If it fails, the next backup or clean-up does.
-        let nodes: Vec<_> = self.view.image().brokers.keys().copied().collect();
+        let nodes: Vec<_> = self.broker.view.image().brokers.keys().copied().collect();
         let inquiry = Inquiry::Backups(BackupInquiry::MarksChanged);
-        self.forwarder
+        self.broker
+            .forwarder
             .inquire_all::<Result<(), OperationError>>(nodes, &inquiry)
             .await;
         Ok(())

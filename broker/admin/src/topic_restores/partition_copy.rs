@@ -57,7 +57,7 @@ impl Task {
         }
 
         // The log's start may still have to be trimmed.
-        if let CopyAction::Append(steps) = copier.next(self.service.clock.now().wall) {
+        if let CopyAction::Append(steps) = copier.next(self.service.broker.clock.now().wall) {
             self.append(copier.position(), steps).await?;
             return Ok(ControlFlow::Continue(()));
         }
@@ -79,7 +79,7 @@ impl Task {
         let mut source = self.open(&chunks, index).await?;
 
         for _ in 0..TURN_APPENDS {
-            let now = self.service.clock.now().wall;
+            let now = self.service.broker.clock.now().wall;
             let steps = match copier.next(now) {
                 CopyAction::Append(steps) => steps,
                 CopyAction::Fetch(from) if copier.position().end_offset < offsets.end => {
@@ -120,7 +120,7 @@ impl Task {
         phase: CopyPhase,
     ) -> Result<ControlFlow<()>, OperationError> {
         let mut copier = self.copier(phase, position);
-        while let CopyAction::Append(steps) = copier.next(self.service.clock.now().wall) {
+        while let CopyAction::Append(steps) = copier.next(self.service.broker.clock.now().wall) {
             let position = self.append(copier.position(), steps).await?;
             copier.moved(position);
         }
@@ -210,7 +210,7 @@ impl Task {
         loss: Loss,
         position: &CopyPosition,
     ) -> Result<Vec<ForeignBatch>, OperationError> {
-        let now = self.service.clock.now().wall;
+        let now = self.service.broker.clock.now().wall;
         let mut offsets = loss.offsets.start.0..loss.offsets.end.0;
         let mut batches = Vec::new();
 
@@ -253,10 +253,10 @@ impl Task {
             expected_end: position.end_offset,
             expected_state: position.state,
             steps,
-            deadline: self.service.clock.after(APPEND_TIMEOUT),
+            deadline: self.service.broker.clock.after(APPEND_TIMEOUT),
         };
 
-        match self.service.partitions.copy(topic.id, request).await {
+        match self.service.broker.partitions.copy(topic.id, request).await {
             Ok(position) => Ok(position),
             Err(ProduceError::DiskFull { .. }) => {
                 Err(unavailable("the disk of a partition's leader is full"))

@@ -86,7 +86,7 @@ impl TopicRestores {
             Box::pin(self.earlier_topic(&candidates[older..], &request.topic, id)).await;
         response.warnings.extend(earlier_topic.clone());
 
-        let age_ms = self.clock.now().wall.0.saturating_sub(backup.time.0);
+        let age_ms = self.broker.clock.now().wall.0.saturating_sub(backup.time.0);
         let replicas = source
             .partitions
             .iter()

@@ -45,13 +45,13 @@ impl TopicRestores {
     /// Follows the metadata and the leaderships until the broker stops.
     pub(crate) async fn supervise(self: Arc<Self>) {
         let copy_slots = Arc::new(Semaphore::new(COPIES_MAX));
-        let mut changes = self.view.changes();
+        let mut changes = self.broker.view.changes();
         let mut applied = Index::ZERO;
         let mut jobs = BTreeMap::new();
         let mut tasks: BTreeMap<TaskKey, JoinSet<()>> = BTreeMap::new();
 
         loop {
-            let current = self.view.image().applied;
+            let current = self.broker.view.image().applied;
             if applied != current {
                 applied = current;
                 jobs = self.current_jobs(jobs);
@@ -63,7 +63,8 @@ impl TopicRestores {
                     tasks.insert(key, task);
                 } else {
                     task.shutdown().await;
-                    self.tiering.restores.forget(key.topic, key.partition);
+                    let restores = &self.broker.tiering.restores;
+                    restores.forget(key.topic, key.partition);
                 }
             }
 
@@ -99,7 +100,7 @@ impl TopicRestores {
         mut earlier: BTreeMap<TopicId, Arc<Job>>,
     ) -> BTreeMap<TopicId, Arc<Job>> {
         let mut jobs = BTreeMap::new();
-        for topic in self.view.image().topics.iter() {
+        for topic in self.broker.view.image().topics.iter() {
             let Some(restore) = topic.link.as_ref().and_then(|link| link.restore.clone()) else {
                 continue;
             };
@@ -128,7 +129,7 @@ impl TopicRestores {
                 .map(|(index, partition)| (Some(index), partition.group));
 
             for (partition, group) in copies.chain(completion) {
-                if let Some(known) = self.view.leader(group)
+                if let Some(known) = self.broker.view.leader(group)
                     && known.leader == Some(self.node)
                 {
                     let key = TaskKey {
@@ -185,6 +186,7 @@ impl Task {
                 ..self.status
             };
             self.service
+                .broker
                 .tiering
                 .restores
                 .publish(self.key.topic, status);
