@@ -21,6 +21,7 @@ pub struct ListBackupsResponse {
     #[prost(message, repeated, tag = "1")]
     pub backups: ::prost::alloc::vec::Vec<BackupListing>,
 }
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BackupListing {
     #[prost(string, tag = "1")]
@@ -47,6 +48,7 @@ pub struct DescribeBackupResponse {
     #[prost(message, optional, tag = "1")]
     pub backup: ::core::option::Option<BackupDescription>,
 }
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct BackupDescription {
     #[prost(string, tag = "1")]
@@ -65,8 +67,10 @@ pub struct BackupDescription {
     pub commit_delay_us: u64,
     /// Sorted by name.
     #[prost(message, repeated, tag = "7")]
+    #[cfg_attr(feature = "json", serde(skip))]
     pub topics: ::prost::alloc::vec::Vec<BackupTopic>,
 }
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct BackupTopic {
     #[prost(string, tag = "1")]
@@ -75,6 +79,7 @@ pub struct BackupTopic {
     pub id: ::prost::alloc::string::String,
     /// The reason why the backup lacks the topic's records. Empty if it has them.
     #[prost(string, tag = "3")]
+    #[cfg_attr(feature = "json", serde(skip))]
     pub left_out: ::prost::alloc::string::String,
     #[prost(uint32, tag = "4")]
     pub partition_count: u32,
@@ -84,6 +89,7 @@ pub struct BackupTopic {
     #[prost(message, repeated, tag = "6")]
     pub partitions: ::prost::alloc::vec::Vec<BackupPartition>,
 }
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BackupPartition {
     #[prost(uint32, tag = "1")]
@@ -267,11 +273,14 @@ pub struct CleanBucketRequest {
     #[prost(string, tag = "1")]
     pub ticket: ::prost::alloc::string::String,
 }
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CleanBucketResponse {
     #[prost(string, tag = "1")]
+    #[cfg_attr(feature = "json", serde(skip))]
     pub ticket: ::prost::alloc::string::String,
     #[prost(bool, tag = "2")]
+    #[cfg_attr(feature = "json", serde(skip))]
     pub done: bool,
     #[prost(uint64, tag = "3")]
     pub expired_backups: u64,
@@ -285,6 +294,7 @@ pub struct CleanBucketResponse {
     pub skipped_partitions: u64,
     /// The first few doubts.
     #[prost(string, repeated, tag = "7")]
+    #[cfg_attr(feature = "json", serde(rename = "reasons"))]
     pub doubts: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// The missing objects that were uploaded again from a replica.
     #[prost(uint64, tag = "8")]
@@ -365,6 +375,7 @@ pub struct DescribeTopicRestoreResponse {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DescribeBackupSettingsRequest {}
 /// Changes the settings whose fields are set.
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ConfigureBackupsRequest {
     #[prost(bool, optional, tag = "1")]

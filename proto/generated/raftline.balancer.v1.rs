@@ -8,6 +8,7 @@ pub struct DescribeRequest {
     #[prost(uint32, optional, tag = "2")]
     pub moves_max: ::core::option::Option<u32>,
 }
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct DescribeResponse {
     #[prost(message, optional, tag = "1")]
@@ -38,6 +39,7 @@ pub struct DescribeResponse {
     #[prost(uint32, tag = "11")]
     pub controller: u32,
 }
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Settings {
     #[prost(bool, tag = "1")]
@@ -62,6 +64,7 @@ pub struct Settings {
     pub copies_per_broker: u32,
 }
 /// The reason why no move starts.
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Pause {
     /// `upgrade`, `too_many_down`, `stale_reports` or `first_reports`. The last one is no fault.
@@ -74,6 +77,7 @@ pub struct Pause {
     pub brokers: ::prost::alloc::vec::Vec<u32>,
 }
 /// The reason why the automatic mode only restores lost replicas, and relieves disks and memory.
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Delay {
     /// `broker_down`, `measuring` or `cancelled`.
@@ -87,6 +91,7 @@ pub struct Delay {
     #[prost(uint64, tag = "4")]
     pub remaining_ms: u64,
 }
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BrokerForecast {
     #[prost(uint32, tag = "1")]
@@ -100,6 +105,7 @@ pub struct BrokerForecast {
     pub after: ::core::option::Option<BrokerLoad>,
 }
 /// A broker's load, if every partition is led by its preferred leader. A limit of zero is unknown or unlimited.
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BrokerLoad {
     #[prost(uint64, tag = "1")]
@@ -120,6 +126,7 @@ pub struct BrokerLoad {
     pub memory_limit_bytes: u64,
 }
 /// A problem that remains after a plan's moves.
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Obstacle {
     /// `stuck_replica`, `too_few_brokers`, `full_disk`, `full_memory` or `hot_partition`.
@@ -130,6 +137,7 @@ pub struct Obstacle {
     pub text: ::prost::alloc::string::String,
     /// Empty if the obstacle concerns no partition, or if the caller may not describe the topic.
     #[prost(string, tag = "3")]
+    #[cfg_attr(feature = "json", serde(serialize_with = "crate::json::null_if_empty"))]
     pub topic: ::prost::alloc::string::String,
     #[prost(uint32, optional, tag = "4")]
     pub partition: ::core::option::Option<u32>,
@@ -137,26 +145,33 @@ pub struct Obstacle {
     pub broker: ::core::option::Option<u32>,
     /// For `stuck_replica`: `no_target`, `pinned`, `reassigning` or `leaderless`.
     #[prost(string, tag = "6")]
+    #[cfg_attr(feature = "json", serde(serialize_with = "crate::json::null_if_empty"))]
     pub cause: ::prost::alloc::string::String,
     /// For `too_few_brokers`: the number of replicas that the partition can have.
     #[prost(uint32, tag = "7")]
+    #[cfg_attr(feature = "json", serde(skip))]
     pub possible_replicas: u32,
     /// For `hot_partition`: the traffic that it causes on its leader, and the brokers' mean.
     #[prost(uint64, tag = "8")]
+    #[cfg_attr(feature = "json", serde(skip))]
     pub traffic: u64,
     #[prost(uint64, tag = "9")]
+    #[cfg_attr(feature = "json", serde(skip))]
     pub mean_traffic: u64,
     /// For `hot_partition`: the busiest hash slot of a Redis region that no split can relieve, and its share.
     #[prost(uint32, optional, tag = "10")]
     pub hot_slot: ::core::option::Option<u32>,
     #[prost(uint32, tag = "11")]
+    #[cfg_attr(feature = "json", serde(skip))]
     pub hot_slot_percent: u32,
 }
 /// A change of one partition's replicas, or only of their order.
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Move {
     /// Empty if the caller may not describe the topic.
     #[prost(string, tag = "1")]
+    #[cfg_attr(feature = "json", serde(serialize_with = "crate::json::null_if_empty"))]
     pub topic: ::prost::alloc::string::String,
     #[prost(uint32, tag = "2")]
     pub partition: u32,
@@ -178,8 +193,10 @@ pub struct Move {
     pub bytes: u64,
     /// `waiting`, `running`, `done` or `dropped`. Empty in a plan.
     #[prost(string, tag = "9")]
+    #[cfg_attr(feature = "json", serde(serialize_with = "crate::json::null_if_empty"))]
     pub state: ::prost::alloc::string::String,
 }
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Rebalance {
     /// For a requested rebalance, this is the `requested_at_ms` that Start returned.
@@ -279,6 +296,7 @@ pub mod plan_request {
         }
     }
 }
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PlanResponse {
     /// The most important reasons come first. If `moves_total` is larger, perform these moves and plan again.
@@ -321,6 +339,7 @@ pub struct CancelResponse {
     pub was_running: bool,
 }
 /// See Settings for the fields' meaning.
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ConfigureRequest {
     /// True also ends the delay that follows a cancellation.

@@ -189,7 +189,7 @@ pub mod machine_replies {
     }
 }
 /// A query about a broker's state, for another broker's web console. The query and its answer are JSON, with the fields
-/// that broker/services/src/inspection.rs defines. If a broker cannot parse either one, the console omits that
+/// that broker/services/src/inquiry.rs defines. If a broker cannot parse either one, the console omits that
 /// information.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct InspectRequest {
@@ -205,6 +205,30 @@ pub struct InspectReply {
     /// Whole record batches, if records were requested.
     #[prost(bytes = "bytes", repeated, tag = "2")]
     pub batches: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct OperationRequest {
+    #[prost(string, tag = "1")]
+    pub cluster_name: ::prost::alloc::string::String,
+    /// The gRPC service and method, such as `raftline.balancer.v1.Balancer` and `Plan`.
+    #[prost(string, tag = "2")]
+    pub service: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub method: ::prost::alloc::string::String,
+    /// The method's request.
+    #[prost(bytes = "bytes", tag = "4")]
+    pub request: ::prost::bytes::Bytes,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct OperationReply {
+    /// The method's response, unless it failed.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub response: ::prost::bytes::Bytes,
+    /// The gRPC status of the method. The status of RunOperation itself tells only whether the request was delivered.
+    #[prost(int32, tag = "2")]
+    pub error_code: i32,
+    #[prost(string, tag = "3")]
+    pub error_message: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AppendAuditRequest {
@@ -2579,6 +2603,28 @@ pub mod forwarding_client {
                 .insert(GrpcMethod::new("raftline.peer.v1.Forwarding", "Inspect"));
             crate::unary::call(&mut self.inner, req, path).await
         }
+        /// Runs a management operation for another broker, which has checked the client's permissions. Brokers that support
+        /// only feature level 16 or lower answer UNIMPLEMENTED.
+        pub async fn run_operation(
+            &mut self,
+            request: impl tonic::IntoRequest<super::OperationRequest>,
+        ) -> std::result::Result<tonic::Response<super::OperationReply>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let path = http::uri::PathAndQuery::from_static(
+                "/raftline.peer.v1.Forwarding/RunOperation",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("raftline.peer.v1.Forwarding", "RunOperation"));
+            crate::unary::call(&mut self.inner, req, path).await
+        }
         /// Passes requests to this broker's state machines. Replies may overtake each other. Since feature level 11.
         pub async fn ask_machines(
             &mut self,
@@ -2689,6 +2735,12 @@ pub mod forwarding_server {
             &self,
             request: tonic::Request<super::InspectRequest>,
         ) -> impl Future<Output = std::result::Result<tonic::Response<super::InspectReply>, tonic::Status>> + std::marker::Send;
+        /// Runs a management operation for another broker, which has checked the client's permissions. Brokers that support
+        /// only feature level 16 or lower answer UNIMPLEMENTED.
+        fn run_operation(
+            &self,
+            request: tonic::Request<super::OperationRequest>,
+        ) -> impl Future<Output = std::result::Result<tonic::Response<super::OperationReply>, tonic::Status>> + std::marker::Send;
         /// Server streaming response type for the AskMachines method.
         type AskMachinesStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::MachineReplies, tonic::Status>,
@@ -3176,6 +3228,51 @@ pub mod forwarding_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = InspectSvc(inner);
+                        let (codec, method) = crate::unary::boxed(method);
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/raftline.peer.v1.Forwarding/RunOperation" => {
+                    #[allow(non_camel_case_types)]
+                    struct RunOperationSvc<T: Forwarding>(pub Arc<T>);
+                    impl<
+                        T: Forwarding,
+                    > tonic::server::UnaryService<super::OperationRequest>
+                    for RunOperationSvc<T> {
+                        type Response = super::OperationReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::OperationRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Forwarding>::run_operation(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RunOperationSvc(inner);
                         let (codec, method) = crate::unary::boxed(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
