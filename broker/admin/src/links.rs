@@ -65,7 +65,7 @@ pub trait LinkOperations: Send + Sync {
     fn check(&self, request: api::CheckLinkRequest) -> LinkFuture<'_, api::CheckLinkResponse>;
     fn create(&self, request: api::CreateLinkRequest) -> LinkFuture<'_, api::CreateLinkResponse>;
     fn update(&self, request: api::UpdateLinkRequest) -> LinkFuture<'_, api::UpdateLinkResponse>;
-    fn list(&self, request: api::ListLinksRequest) -> LinkFuture<'_, api::ListLinksResponse>;
+    fn list(&self) -> LinkFuture<'_, api::ListLinksResponse>;
     fn describe(
         &self,
         request: api::DescribeLinkRequest,

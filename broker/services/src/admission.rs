@@ -22,7 +22,7 @@ pub mod logins;
 pub mod permissions;
 mod quotas;
 pub mod receive_memory;
-pub(crate) mod request_metrics;
+pub mod request_metrics;
 pub mod response_memory;
 pub mod subjects;
 
@@ -58,10 +58,10 @@ pub struct Admission {
     gate: Option<Arc<dyn Gate>>,
     decisions: permissions::DecisionCache,
     clients: Arc<clients::ClientList>,
-    pub(crate) logins: logins::Logins,
-    pub(crate) quotas: quotas::Quotas,
-    pub(crate) connections: Arc<connections::ConnectionCounts>,
-    pub(crate) metrics: RequestMetrics,
+    pub logins: logins::Logins,
+    pub quotas: quotas::Quotas,
+    pub connections: Arc<connections::ConnectionCounts>,
+    pub metrics: RequestMetrics,
 }
 
 impl Admission {

@@ -36,9 +36,9 @@ pub type ApplicationFactories =
 
 /// The service that runs this broker's replicas of applications' groups, and routes requests to any group.
 pub struct Applications {
-    pub(crate) counts: BTreeMap<String, Arc<Counts>>,
+    pub counts: BTreeMap<String, Arc<Counts>>,
     /// The local replicas that have failed, are blocked or are still loading.
-    pub(crate) stopped: RwLock<BTreeSet<GroupId>>,
+    pub stopped: RwLock<BTreeSet<GroupId>>,
     queue_memory: QueueMemory,
     links: EngineHandles,
     machines: Arc<Machines<Replica>>,

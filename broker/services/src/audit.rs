@@ -23,7 +23,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use tokio::sync::{Mutex, mpsc, oneshot};
 
-pub(crate) struct AuditLog {
+pub struct AuditLog {
     /// The queue of events for the audit topic. `None` if that topic is disabled; rejected requests are then still
     /// logged.
     queue: Option<mpsc::Sender<QueuedEvent>>,
@@ -36,7 +36,7 @@ pub(crate) struct AuditLog {
     refusals: parking_lot::Mutex<RefusalLimit>,
     failures: parking_lot::Mutex<RefusalLimit>,
     /// The number of events that were dropped because the queue was full.
-    pub(crate) dropped: Count,
+    pub dropped: Count,
 }
 
 pub(crate) struct QueuedEvent {
@@ -157,7 +157,7 @@ impl AuditLog {
 
     /// Wraps `work` so that the audit log attributes its changes to the request's client. A task that `work` spawns
     /// must be wrapped again.
-    pub(crate) fn on_behalf<F: Future>(
+    pub fn on_behalf<F: Future>(
         self: &Arc<Self>,
         request: &Arc<RequestContext>,
         work: F,
@@ -258,7 +258,7 @@ impl AuditLog {
         self.queue.is_some()
     }
 
-    pub(crate) fn is_stalled(&self) -> bool {
+    pub fn is_stalled(&self) -> bool {
         self.is_stalled.load(Relaxed)
     }
 
@@ -267,7 +267,7 @@ impl AuditLog {
     }
 
     /// Returns the number of queued events that the writer has not taken yet.
-    pub(crate) fn waiting(&self) -> usize {
+    pub fn waiting(&self) -> usize {
         self.queue
             .as_ref()
             .map_or(0, |queue| AUDIT_QUEUE_MAX - queue.capacity())

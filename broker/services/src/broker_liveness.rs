@@ -292,7 +292,7 @@ fn timed_out(
 
 /// The number of partitions that a loop processes before it yields to other tasks. A longer run would delay client
 /// requests by milliseconds.
-pub(crate) const PARTITIONS_AT_ONCE: usize = 256;
+pub const PARTITIONS_AT_ONCE: usize = 256;
 
 /// How long a liveness snapshot is reused while no leader, peer or metadata changes.
 const SNAPSHOT_AGE_MAX: Duration = Duration::from_millis(100);

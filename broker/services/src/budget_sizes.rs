@@ -11,16 +11,16 @@ use raftline_proto::limits::MESSAGE_BYTES_MAX;
 /// The size of each memory budget, in bytes. Most fields size the field of `Budgets` that has the same name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BudgetSizes {
-    pub(crate) produce: usize,
+    pub produce: usize,
     pub(crate) kafka_frames: usize,
     pub(crate) grpc_messages: usize,
     pub(crate) http_bodies: usize,
     pub(crate) redis_commands: usize,
     pub(crate) redis_buffers: usize,
-    pub(crate) redis_replies: usize,
-    pub(crate) etcd_responses: usize,
+    pub redis_replies: usize,
+    pub etcd_responses: usize,
     pub(crate) watch_keys: usize,
-    pub(crate) read_ahead: usize,
+    pub read_ahead: usize,
     pub(crate) lists: usize,
     pub(crate) long_lists: usize,
     pub(crate) fetch_lists: usize,

@@ -36,14 +36,14 @@ pub struct Budgets {
     /// [`limits::READ_AHEAD_STEP_BYTES`].
     pub read_ahead: Arc<Semaphore>,
     /// The memory budget, in bytes, for the decoded lists of requests and their results.
-    pub(crate) lists: FairBudget,
+    pub lists: FairBudget,
     /// Like `lists`, for unusually long ones.
-    pub(crate) long_lists: FairBudget,
+    pub long_lists: FairBudget,
     /// Like `lists`, for fetches, which hold theirs while they wait for records.
-    pub(crate) fetch_lists: FairBudget,
+    pub fetch_lists: FairBudget,
     /// The memory budget for responses that are being built, or that their clients have not read yet.
     pub responses: Arc<ResponseBudget>,
-    pub(crate) sizes: BudgetSizes,
+    pub sizes: BudgetSizes,
     /// The number of open subscription streams.
     subscriptions: AtomicU64,
 }

@@ -70,7 +70,7 @@ pub enum TopicError {
 }
 
 /// The work that precedes the deletion of a topic, given its name and the client's deadline.
-pub(crate) type DeletionHook =
+pub type DeletionHook =
     Box<dyn Fn(String, Option<Monotonic>) -> BoxFuture<'static, ()> + Send + Sync>;
 
 /// The service that looks up topics and sends commands to the controller.
@@ -85,7 +85,7 @@ pub struct Cluster {
     /// A rate limit for warnings about a failure to create an internal topic, because every request that needs the
     /// topic tries again.
     internal_topic_lines: LogLimit,
-    pub(crate) deletion_hook: OnceLock<DeletionHook>,
+    pub deletion_hook: OnceLock<DeletionHook>,
     stop: CancellationToken,
 }
 
@@ -211,7 +211,7 @@ impl Cluster {
 
     /// Executes a command only if this broker is the controller, and retries briefly while it is busy. The caller
     /// audits the command.
-    pub(crate) async fn execute_locally(
+    pub async fn execute_locally(
         &self,
         command: ControllerCommand,
     ) -> Result<ControllerReply, Refused> {

@@ -58,7 +58,7 @@ impl ListenerSlots {
     }
 
     /// Returns each API's connection limit with its metric label.
-    pub(crate) fn by_api(&self) -> [(&'static str, &ConnectionSlots); 3] {
+    pub fn by_api(&self) -> [(&'static str, &ConnectionSlots); 3] {
         [
             ("grpc", &self.grpc),
             ("kafka", &self.kafka),
@@ -161,12 +161,12 @@ impl ConnectionSlots {
     }
 
     /// Returns the limit on established connections.
-    pub(crate) const fn count(&self) -> usize {
+    pub const fn count(&self) -> usize {
         self.established.count
     }
 
     /// Returns the number of open connections, authenticated or not.
-    pub(crate) fn taken(&self) -> usize {
+    pub fn taken(&self) -> usize {
         [&self.established, &self.pending]
             .iter()
             .map(|pool| pool.count - pool.free.available_permits())
@@ -174,7 +174,7 @@ impl ConnectionSlots {
     }
 
     /// Returns how many connections have been refused.
-    pub(crate) fn refused(&self) -> u64 {
+    pub fn refused(&self) -> u64 {
         self.refused.get()
     }
 
@@ -185,7 +185,7 @@ impl ConnectionSlots {
     }
 
     /// Returns whether a connection was refused during the last `within`.
-    pub(crate) fn refused_within(&self, within: Duration) -> bool {
+    pub fn refused_within(&self, within: Duration) -> bool {
         self.last_refusal
             .lock()
             .is_some_and(|at| at.elapsed() < within)

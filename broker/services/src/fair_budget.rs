@@ -79,11 +79,11 @@ impl FairBudget {
         })
     }
 
-    pub(crate) const fn capacity(&self) -> usize {
+    pub const fn capacity(&self) -> usize {
         self.capacity
     }
 
-    pub(crate) fn used(&self) -> usize {
+    pub fn used(&self) -> usize {
         self.capacity - self.total.available_permits()
     }
 

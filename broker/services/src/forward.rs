@@ -226,7 +226,7 @@ impl Forwarder {
     }
 
     /// Repeats `attempt` after a transient error, for about as long as an election may take.
-    pub(crate) async fn retry_briefly<T, E, F>(
+    pub async fn retry_briefly<T, E, F>(
         &self,
         attempt: impl Fn() -> F,
         is_transient: fn(&E) -> bool,
@@ -247,7 +247,7 @@ impl Forwarder {
     }
 
     /// Returns a Raft group's leader, if that broker is up.
-    pub(crate) fn live_leader(&self, group: GroupId) -> Option<NodeId> {
+    pub fn live_leader(&self, group: GroupId) -> Option<NodeId> {
         self.view
             .leader(group)?
             .leader
@@ -255,7 +255,7 @@ impl Forwarder {
     }
 
     /// Returns the term in which this broker is the controller.
-    pub(crate) fn controller_term(&self) -> Option<Term> {
+    pub fn controller_term(&self) -> Option<Term> {
         let known = self.view.leader(GroupId::COORDINATOR)?;
         (known.role == Role::Leader).then_some(known.term)
     }
@@ -266,7 +266,7 @@ impl Forwarder {
     }
 
     /// Waits until a leader, a peer's liveness or the metadata changes, but at most for a short pause.
-    pub(crate) async fn wait_for_change(&self) {
+    pub async fn wait_for_change(&self) {
         let mut changes = self.view.changes();
         drop(tokio::time::timeout(CHANGE_WAIT, changes.changed()).await);
     }

@@ -38,7 +38,7 @@ pub struct GroupCoordinators {
     machines: Arc<Machines<Groups>>,
     /// The limit on large answers that are being built.
     descriptions: Semaphore,
-    pub(crate) commits: Commits,
+    pub commits: Commits,
 }
 
 /// Returns the name, topic and constructor with which the generic state machine runner starts group coordinators.
@@ -116,7 +116,7 @@ impl GroupCoordinators {
 
     /// Sends a request to its group coordinator on this broker, with the given consistency level. Internal callers use
     /// this when a stale answer is acceptable.
-    pub(crate) async fn ask_with(&self, freshness: Freshness, request: GroupRequest) -> Answer {
+    pub async fn ask_with(&self, freshness: Freshness, request: GroupRequest) -> Answer {
         let _building = match may_have_large_answer(&request) {
             true => Some(self.descriptions.acquire().await),
             false => None,

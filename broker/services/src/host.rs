@@ -4,13 +4,13 @@ use std::io;
 use std::path::Path;
 
 pub use raftline_platform::{ProcessUsage, process_usage as process};
-pub(crate) use raftline_platform::{bytes_read_from_disk, memory_limit};
+pub use raftline_platform::{bytes_read_from_disk, memory_limit};
 
 /// The size and free space of a file system. All values are zero if they are unavailable.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DiskUsage {
-    pub(crate) size_bytes: u64,
-    pub(crate) used_bytes: u64,
+    pub size_bytes: u64,
+    pub used_bytes: u64,
     pub free_bytes: u64,
     /// The number of free inodes.
     pub files_free: u64,

@@ -147,7 +147,7 @@ pub fn json_text(value: &impl Serialize) -> String {
 }
 
 impl Inquiry {
-    pub(crate) const fn timeout(&self) -> Duration {
+    pub const fn timeout(&self) -> Duration {
         match self {
             // These wait for the disk, or for further brokers.
             Self::Excerpts { .. }

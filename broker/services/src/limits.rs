@@ -2,12 +2,8 @@
 //! defaults, which `--memory` scales.
 
 pub(crate) use raftline_common::limits::READ_BYTES_HELD_MAX;
-pub(crate) use raftline_engine::limits::{
-    INBOX_BYTES_MAX, INBOX_QUEUED_MAX, PRODUCE_KIBIBYTES_MAX, TAIL_BYTES_MAX,
-};
-pub(crate) use raftline_peer::limits::{
-    FORWARD_TIMEOUT, PEER_BULK_BYTES_MAX, PEER_CONTROL_BYTES_MAX,
-};
+pub(crate) use raftline_engine::limits::{INBOX_BYTES_MAX, PRODUCE_KIBIBYTES_MAX, TAIL_BYTES_MAX};
+pub use raftline_peer::limits::{FORWARD_TIMEOUT, PEER_BULK_BYTES_MAX, PEER_CONTROL_BYTES_MAX};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 

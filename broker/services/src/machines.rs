@@ -7,7 +7,7 @@
 
 pub(crate) mod driver;
 mod elastic_pool;
-pub(crate) mod monitor;
+pub mod monitor;
 pub mod registry;
 pub(crate) mod router;
 pub(crate) mod threads;

@@ -4,7 +4,7 @@ mod copies;
 pub mod fetch_set;
 pub mod fetches;
 mod tiers;
-pub(crate) mod traffic;
+pub mod traffic;
 
 pub use raftline_engine::threads::handle::{Busy, Permits, ReplySink};
 pub use raftline_engine::threads::inbox_lock::with_batched_wakes;
@@ -55,7 +55,7 @@ pub struct Partitions {
     shards: Shards,
     clock: Clock,
     downloads: Downloads,
-    pub(crate) traffic: Traffic,
+    pub traffic: Traffic,
 }
 
 /// A topic, by name, whose records only brokers write.
@@ -321,7 +321,7 @@ impl Partitions {
     }
 
     /// Fetches records without counting them as consumer traffic.
-    pub(crate) async fn peek(&self, fetch: Fetch) -> Result<FetchedBatches, FetchError> {
+    pub async fn peek(&self, fetch: Fetch) -> Result<FetchedBatches, FetchError> {
         self.retry_for_new_leader(|| async {
             let reply = self
                 .shards
@@ -395,7 +395,7 @@ impl Partitions {
 
     /// Looks up an offset in several of this broker's replicas. The queries are submitted together, so that each shard
     /// answers them in one batch.
-    pub(crate) async fn peek_offsets(
+    pub async fn peek_offsets(
         &self,
         groups: &[GroupId],
         query: OffsetQuery,

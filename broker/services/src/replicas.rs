@@ -69,7 +69,7 @@ impl ReplicaQueries {
     }
 
     /// Returns the state of this broker's replica of a Raft group.
-    pub(crate) async fn report(&self, group: GroupId) -> ReplicaReport {
+    pub async fn report(&self, group: GroupId) -> ReplicaReport {
         self.report_of(
             self.shards
                 .ask(|request| Event::Describe { request, group })
@@ -172,7 +172,7 @@ impl ReplicaQueries {
     }
 
     /// Asks other brokers for their replicas' terms concurrently, omitting those that do not respond in time.
-    pub(crate) async fn terms_on(
+    pub async fn terms_on(
         &self,
         nodes: impl Iterator<Item = NodeId>,
     ) -> Vec<(NodeId, Result<ReplicaTerms, Status>)> {

@@ -60,7 +60,7 @@ use tokio_util::sync::CancellationToken;
 
 /// The service that runs this broker's share coordinators and queues.
 pub struct ShareGroups {
-    pub(crate) counts: Arc<QueueCounts>,
+    pub counts: Arc<QueueCounts>,
     links: EngineHandles,
     machines: Arc<Machines<ShareCoordinator>>,
     router: Arc<MachineRouter>,

@@ -71,15 +71,15 @@ pub struct Tables {
     pub options: TableOptions,
     /// The names of the etcd and the Redis table of users without a binding.
     shared_tables: [Arc<str>; 2],
-    pub(crate) memory: Arc<MemoryBudget>,
+    pub memory: Arc<MemoryBudget>,
     /// The Redis commands and transactions that this broker has passed to regions.
-    pub(crate) redis_steps: Count,
+    pub redis_steps: Count,
     /// Each blocked Redis client holds a clone, which counts them.
     pub redis_blocked: Arc<()>,
     /// Each Redis connection with subscriptions holds a clone.
     pub redis_subscribers: Arc<()>,
     /// The splits that this broker has completed.
-    pub(crate) splits: Count,
+    pub splits: Count,
     etcd: Arc<TableReplicas<Table>>,
     regions: Arc<TableReplicas<Region>>,
     feeds: Arc<feeds::FeedSet>,
@@ -263,7 +263,7 @@ impl Tables {
 
     /// Returns the name and size of each table that serves requests on this broker, largest first. A sharded table is
     /// described by its largest local region, which is the first to reach the quota, and by the keys of all.
-    pub(crate) async fn usages(&self) -> Vec<(String, Usage)> {
+    pub async fn usages(&self) -> Vec<(String, Usage)> {
         let mut usages = BTreeMap::<String, Usage>::new();
         for (name, outcome) in self
             .etcd
@@ -299,7 +299,7 @@ impl Tables {
     }
 
     /// Returns health warnings about the local replicas that will soon reject writes.
-    pub(crate) fn warnings(&self) -> BTreeSet<String> {
+    pub fn warnings(&self) -> BTreeSet<String> {
         let mut warnings = BTreeSet::new();
         for (name, status) in self
             .etcd

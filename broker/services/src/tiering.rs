@@ -7,13 +7,13 @@
 mod budget;
 mod cache;
 mod downloads;
-pub(crate) mod guard;
+pub mod guard;
 mod leader_log;
 mod limits;
 pub(crate) mod metered_bucket;
 mod read_ahead;
 mod replacements;
-pub(crate) mod restore_progress;
+pub mod restore_progress;
 mod standing;
 pub mod status;
 mod store;
@@ -60,16 +60,16 @@ pub struct Tiering {
     standing: Arc<Standing>,
     /// The part of this broker's answers to the controller that never changes.
     report: Report,
-    pub(crate) store: Option<Arc<Store>>,
-    pub(crate) restores: RestoreProgress,
+    pub store: Option<Arc<Store>>,
+    pub restores: RestoreProgress,
     uploaders: Mutex<BTreeMap<GroupId, Arc<Uploader>>>,
     backups: Mutex<Option<BackupSummary>>,
     /// The reason why the last clean-up failed, while this broker is the controller.
-    pub(crate) cleanup_failure: Mutex<Option<String>>,
+    pub cleanup_failure: Mutex<Option<String>>,
     /// One unrepaired object of each partition, from its last verification on this broker.
     damaged: Mutex<BTreeMap<GroupId, DamagedObject>>,
     /// The differences between the brokers, while this broker is the controller.
-    pub(crate) survey_warnings: Mutex<SurveyWarnings>,
+    pub survey_warnings: Mutex<SurveyWarnings>,
 }
 
 impl Tiering {
@@ -123,16 +123,16 @@ impl Tiering {
     }
 
     /// Returns the state of backups, which the metadata has only from feature level 17.
-    pub(crate) fn backup_state(&self) -> BackupState {
+    pub fn backup_state(&self) -> BackupState {
         self.standing.state()
     }
 
-    pub(crate) fn guard(&self) -> Option<&GuardedBucket> {
+    pub fn guard(&self) -> Option<&GuardedBucket> {
         Some(&self.store.as_ref()?.guard)
     }
 
     /// Answers the controller's question about this broker's options and bucket.
-    pub(crate) async fn answer(&self, question: Question) -> Report {
+    pub async fn answer(&self, question: Question) -> Report {
         let search = question.search.clone();
         self.standing.accept(question).await;
 

@@ -52,7 +52,7 @@ use tokio::task::JoinSet;
 /// The service that runs this broker's transaction coordinators, and routes requests to any coordinator.
 pub struct TransactionCoordinators {
     pub config: TransactionsConfig,
-    pub(crate) counts: Arc<TransactionCounts>,
+    pub counts: Arc<TransactionCounts>,
     links: EngineHandles,
     machines: Arc<Machines<Transactions>>,
     markers: Arc<Markers>,
@@ -274,11 +274,7 @@ impl TransactionCoordinators {
     }
 
     /// Sends a request to a coordinator on this broker, once.
-    pub(crate) async fn ask_here(
-        &self,
-        group: GroupId,
-        request: TransactionRequest,
-    ) -> TransactionAnswer {
+    pub async fn ask_here(&self, group: GroupId, request: TransactionRequest) -> TransactionAnswer {
         match self.machines.submit(group, request, Freshness::Local) {
             Ok(answered) => answered
                 .await

@@ -76,7 +76,9 @@ async fn check_balancer(
 async fn check_backups(mut backups: BackupsClient<Channel>) -> anyhow::Result<()> {
     let mut ticket = String::new();
     loop {
-        let response = backups.create_backup(CreateBackupRequest { ticket }).await?;
+        let response = backups
+            .create_backup(CreateBackupRequest { ticket })
+            .await?;
         if response.get_ref().backup.is_some() {
             break;
         }

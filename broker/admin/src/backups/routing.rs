@@ -78,6 +78,14 @@ impl Backups {
                 let response = self.own_controller()?.poll_cleanup(&ticket).await?;
                 success(Packed::of_message(&response))
             }
+            BackupInquiry::Adopt {
+                ticket,
+                accept_loss,
+            } => {
+                let controller = self.own_controller()?;
+                let response = controller.poll_adoption(&ticket, accept_loss).await?;
+                success(Packed::of_message(&response))
+            }
             BackupInquiry::MarksChanged => {
                 Box::pin(self.own_controller()?.read_labels(self)).await?;
                 success(())

@@ -221,7 +221,7 @@ impl Host<'_> {
         }
 
         let inquiry = Inquiry::Survey(Box::new(question.clone()));
-        let (report, _) = service.forwarder.inquire(node, &inquiry).await?;
+        let (report, _) = service.forwarder.inquire(node, inquiry).await?;
         Ok(report)
     }
 

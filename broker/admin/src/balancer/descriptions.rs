@@ -359,7 +359,7 @@ const LISTED_STATES: [(MoveState, &str); 5] = [
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::balancer::limits::TOPIC_NAME_BYTES_MAX;
+    use crate::limits::TOPIC_NAME_BYTES_MAX;
     use prost::Message;
     use raftline_proto::balancer::MoveReason;
     use raftline_proto::limits::MESSAGE_BYTES_MAX;

@@ -97,7 +97,7 @@ impl BalancerService {
     }
 
     /// Returns the current sizes, with the traffic as of the last interval.
-    pub(super) async fn own_report(&self) -> LoadReport {
+    pub(crate) async fn own_report(&self) -> LoadReport {
         let load = &self.load;
         let logs = load.shards.log_sizes().await;
         let machines = load.machines.footprints();

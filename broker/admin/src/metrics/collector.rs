@@ -379,7 +379,10 @@ impl Metrics {
         found.set("raftline_log_fetched_bytes", counts.fetched_bytes.get());
         found.set("raftline_partition_fetches", counts.partition_fetches.get());
         found.set("raftline_log_deferred_reads", counts.deferred_reads.get());
-        found.count("raftline_shard_inbox_events_max", limits::INBOX_QUEUED_MAX);
+        found.count(
+            "raftline_shard_inbox_events_max",
+            raftline_engine::limits::INBOX_QUEUED_MAX,
+        );
         found.set("raftline_elections", counts.elections.get());
         found.set("raftline_leaderships_won", counts.leaderships_won.get());
         found.set("raftline_leadership_transfers", counts.transfers.get());

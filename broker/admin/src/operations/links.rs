@@ -21,7 +21,7 @@ crate::operations! {
         Alter, OnCluster(Alter), AnyBroker, |call, request| run(call, |links| links.update(request)),
         audit "contact-link-source" |request| source_contact(request.link.as_ref());
     ListLinks(ListLinksRequest) -> ListLinksResponse:
-        Describe, OnCluster(Describe), AnyBroker, |call, request| run(call, |links| links.list(request));
+        Describe, OnCluster(Describe), AnyBroker, |call, _| run(call, |links| links.list());
     DescribeLink(DescribeLinkRequest) -> DescribeLinkResponse:
         Describe, OnCluster(Describe), AnyBroker, |call, request| run(call, |links| links.describe(request));
     PauseLink(PauseLinkRequest) -> PauseLinkResponse:

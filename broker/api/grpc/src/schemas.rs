@@ -6,15 +6,12 @@ use raftline_proto::api as pb;
 use raftline_proto::api::{Error, ErrorCode};
 use raftline_proto::ids::SchemaId;
 use raftline_proto::metadata::{Schema, SchemaReference};
-use raftline_proto::time::Monotonic;
 use raftline_schemas::Language;
 use raftline_services::schemas::{
     Compatibility, Deleted, Deletion, Details, Mode, RegisteredSchema, SchemaDraft, SchemaRefusal,
     Settings, WhichVersion, find, has_prefix, normal_name, settings, subject_name, versions,
 };
 use std::sync::Arc;
-
-type Deadline = Option<Monotonic>;
 
 fn schema_error(found: SchemaRefusal) -> Error {
     let code = match found {

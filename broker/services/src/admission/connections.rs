@@ -22,10 +22,10 @@ type CounterKey = (Arc<str>, &'static str, Option<IpAddr>);
 /// The name of the limit on all connections of a listener.
 const LISTENER_LIMIT: &str = "max-connections";
 
-pub(crate) struct ConnectionCounts {
+pub struct ConnectionCounts {
     /// The number of open connections that count against each limit. A counter that reaches zero is removed.
     open: Mutex<HashMap<CounterKey, u32>>,
-    pub(crate) refused: Count,
+    pub refused: Count,
     slots: ListenerSlots,
 }
 

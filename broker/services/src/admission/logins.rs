@@ -58,7 +58,7 @@ pub enum SaslExchange {
     Challenged(ScramMechanism, Box<ScramServer>),
 }
 
-pub(crate) struct Logins {
+pub struct Logins {
     /// A random key of this process. It signs the tokens that are issued after a login, and hashes the cached
     /// passwords.
     key: hmac::Key,
@@ -67,9 +67,9 @@ pub(crate) struct Logins {
     /// A cache of passwords that were already verified, which avoids repeating the slow password hashing. Each item is
     /// a keyed hash of a password and the credential that it matched.
     verified: Mutex<HashSet<Vec<u8>>>,
-    pub(crate) accepted: Count,
-    pub(crate) failed: Count,
-    pub(crate) passwords_hashed: Count,
+    pub accepted: Count,
+    pub failed: Count,
+    pub passwords_hashed: Count,
 }
 
 impl Default for Logins {

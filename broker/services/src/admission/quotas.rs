@@ -14,13 +14,13 @@ use std::hash::{BuildHasher, Hash, RandomState};
 use std::time::Duration;
 
 #[derive(Default)]
-pub(crate) struct Quotas {
+pub struct Quotas {
     hasher: RandomState,
     buckets: Mutex<TokenBuckets>,
     /// Total time for which clients were throttled, in microseconds.
-    pub(crate) throttled: Count,
+    pub throttled: Count,
     /// Total request time that was charged to quotas, in microseconds.
-    pub(crate) request_time: Count,
+    pub request_time: Count,
 }
 
 /// The quota that applies to a client.

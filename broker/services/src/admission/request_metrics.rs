@@ -10,10 +10,10 @@ use std::time::Duration;
 
 /// The counters that requests update, and the sampler that picks requests to trace.
 #[derive(Debug, Default)]
-pub(crate) struct RequestMetrics {
-    pub(crate) apis: ApiTable,
+pub struct RequestMetrics {
+    pub apis: ApiTable,
     /// The number of denied requests for each API, in the order of [`API_LABELS`].
-    pub(crate) denied: [Count; API_LABELS.len()],
+    pub denied: [Count; API_LABELS.len()],
     /// One request in this many is traced; 0 disables tracing.
     trace_every: u32,
     /// The earliest time of the next trace, in microseconds of the monotonic clock.
@@ -84,7 +84,7 @@ pub(super) fn api_index(request: &RequestContext) -> usize {
 const TRACE_PAUSE: Duration = Duration::from_millis(10);
 
 /// The values of the `door` metric label, which names the API that received a request.
-pub(crate) const API_LABELS: [&str; 6] = ["kafka", "grpc", "http", "brokers", "etcd", "redis"];
+pub const API_LABELS: [&str; 6] = ["kafka", "grpc", "http", "brokers", "etcd", "redis"];
 
 /// The size of the hash table of request counters: several times the number of request types. Clients cannot add types,
 /// so it never fills up.
@@ -92,15 +92,15 @@ const TABLE_SLOTS: usize = 509;
 
 /// An insert-only hash table of counters by API and request type.
 #[derive(Debug)]
-pub(crate) struct ApiTable([OnceLock<Box<ApiCounts>>; TABLE_SLOTS]);
+pub struct ApiTable([OnceLock<Box<ApiCounts>>; TABLE_SLOTS]);
 
 #[derive(Debug)]
-pub(crate) struct ApiCounts {
-    pub(crate) api_index: usize,
-    pub(crate) api: &'static str,
-    pub(crate) work: Work,
-    pub(crate) times: Distribution,
-    pub(crate) errors: Count,
+pub struct ApiCounts {
+    pub api_index: usize,
+    pub api: &'static str,
+    pub work: Work,
+    pub times: Distribution,
+    pub errors: Count,
 }
 
 impl Default for ApiTable {
@@ -130,7 +130,7 @@ impl ApiTable {
     }
 
     /// Returns the counters of the request types that have been used since the start.
-    pub(crate) fn iter(&self) -> impl Iterator<Item = &ApiCounts> {
+    pub fn iter(&self) -> impl Iterator<Item = &ApiCounts> {
         self.0
             .iter()
             .filter_map(|place| place.get().map(Box::as_ref))

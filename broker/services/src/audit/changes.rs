@@ -30,7 +30,7 @@ pub fn one(
     }]
 }
 
-pub(crate) fn of_command(command: &ControllerCommand) -> Vec<AuditedChange> {
+pub fn of_command(command: &ControllerCommand) -> Vec<AuditedChange> {
     use ControllerCommand as Command;
 
     let topic = |name| format!("topic:{name}");

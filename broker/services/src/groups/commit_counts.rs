@@ -10,7 +10,7 @@ const COUNTED_MAX: usize = 10_000;
 
 /// The number of offset commits that each group has made on this broker.
 #[derive(Debug, Default)]
-pub(crate) struct Commits(Mutex<HashMap<String, u64>>);
+pub struct Commits(Mutex<HashMap<String, u64>>);
 
 impl Commits {
     pub(crate) fn count(&self, group: &str) {
@@ -25,7 +25,7 @@ impl Commits {
     /// Splits `groups` into the `count` consumer groups with the most commits, sorted by name, and the rest. The
     /// metrics report the rest as one sum under the label `sum_name`, so a group with that name is always put in the
     /// rest. Also drops the counters of groups that are not in `groups`.
-    pub(crate) fn busiest(
+    pub fn busiest(
         &self,
         groups: Vec<GroupListing>,
         count: usize,

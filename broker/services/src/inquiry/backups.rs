@@ -33,6 +33,8 @@ pub enum BackupInquiry {
     ReplaceMissing { attempt: u64, group: u64 },
     /// Tells the controller that the marks of backups have changed. The answer is null.
     MarksChanged,
+    /// Asks the controller to adopt the brokers' bucket, for a repair. The answer is a packed `AdoptBucketResponse`.
+    Adopt { ticket: String, accept_loss: bool },
 }
 
 /// The reason for a backup. Requests that share a backup get the last of their purposes in this order.
@@ -80,13 +82,13 @@ enum StepName {
 }
 
 impl Packed {
-    pub(crate) fn new(encode: impl FnOnce(&mut Writer)) -> Self {
+    pub fn new(encode: impl FnOnce(&mut Writer)) -> Self {
         let mut writer = Writer::new();
         encode(&mut writer);
         Self(STANDARD.encode(writer.into_bytes()))
     }
 
-    pub(crate) fn of_message(message: &impl prost::Message) -> Self {
+    pub fn of_message(message: &impl prost::Message) -> Self {
         Self::of_bytes(&message.encode_to_vec())
     }
 
@@ -98,20 +100,17 @@ impl Packed {
         STANDARD.decode(&self.0).ok().map(Into::into)
     }
 
-    pub(crate) fn decode<T>(
-        &self,
-        decode: fn(&mut Reader<'_>) -> Result<T, PayloadError>,
-    ) -> Option<T> {
+    pub fn decode<T>(&self, decode: fn(&mut Reader<'_>) -> Result<T, PayloadError>) -> Option<T> {
         decode(&mut Reader::new(&STANDARD.decode(&self.0).ok()?)).ok()
     }
 
-    pub(crate) fn message<T: prost::Message + Default>(&self) -> Option<T> {
+    pub fn message<T: prost::Message + Default>(&self) -> Option<T> {
         T::decode(self.bytes()?).ok()
     }
 }
 
 impl StepAnswer {
-    pub(crate) fn new(answer: Answer) -> Self {
+    pub fn new(answer: Answer) -> Self {
         match answer {
             Answer::Done(part) => Self::Done(Packed::new(|writer| part.encode(writer))),
             Answer::Pending => Self::Pending,
@@ -120,7 +119,7 @@ impl StepAnswer {
         }
     }
 
-    pub(crate) fn decode(self) -> Option<Answer> {
+    pub fn decode(self) -> Option<Answer> {
         Some(match self {
             Self::Done(part) => Answer::Done(part.decode(PartitionBackup::decode)?),
             Self::Pending => Answer::Pending,

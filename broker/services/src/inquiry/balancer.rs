@@ -20,7 +20,7 @@ pub enum BalancerInquiry {
 
 /// The serialised form of a [`LoadReport`]. Its lists hold tuples, because they can have thousands of items.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct LoadAnswer {
+pub struct LoadAnswer {
     version: String,
     process: u64,
     alive: Vec<u32>,

@@ -15,7 +15,7 @@ use tokio::sync::watch;
 
 /// The statuses of the running state machines.
 #[derive(Default)]
-pub(crate) struct MachineMonitor {
+pub struct MachineMonitor {
     statuses: Mutex<BTreeMap<GroupId, Weak<Mutex<MachineStatus>>>>,
     /// The version of the metadata for which all machines have been started.
     followed: watch::Sender<Index>,
@@ -70,7 +70,7 @@ impl MachineMonitor {
     }
 
     /// Waits until every machine that this version of the metadata assigns to the broker has a status.
-    pub(crate) async fn wait_until_followed(&self, metadata: Index) {
+    pub async fn wait_until_followed(&self, metadata: Index) {
         // The sender lives as long as this monitor.
         let _ = self
             .followed
@@ -79,7 +79,7 @@ impl MachineMonitor {
             .await;
     }
 
-    pub(crate) fn problems(&self, now: Monotonic) -> BTreeMap<GroupId, MachineProblem> {
+    pub fn problems(&self, now: Monotonic) -> BTreeMap<GroupId, MachineProblem> {
         let statuses = self.statuses.lock();
         statuses
             .iter()
@@ -88,7 +88,7 @@ impl MachineMonitor {
     }
 
     /// Returns the Raft groups whose machine [is stopped](MachineStatus::is_stopped).
-    pub(crate) fn stopped(&self, now: Monotonic) -> BTreeSet<GroupId> {
+    pub fn stopped(&self, now: Monotonic) -> BTreeSet<GroupId> {
         self.read_each(|status| status.is_stopped(now))
             .into_iter()
             .filter(|(_, is_stopped)| *is_stopped)
@@ -97,7 +97,7 @@ impl MachineMonitor {
     }
 
     /// Returns the progress of the machines that are stopped because they are loading.
-    pub(crate) fn long_loads(&self, now: Monotonic) -> BTreeMap<GroupId, LoadProgress> {
+    pub fn long_loads(&self, now: Monotonic) -> BTreeMap<GroupId, LoadProgress> {
         self.read_each(|status| status.long_load(now))
             .into_iter()
             .filter_map(|(group, progress)| Some((group, progress?)))
@@ -106,7 +106,7 @@ impl MachineMonitor {
 
     /// Returns the progress of a partition's machine if it is loading, however briefly, or lacks records below `end`.
     /// Returns `None` for a machine that has failed.
-    pub(crate) fn load_progress(&self, group: GroupId, end: Offset) -> Option<LoadProgress> {
+    pub fn load_progress(&self, group: GroupId, end: Offset) -> Option<LoadProgress> {
         let status = self.statuses.lock().get(&group)?.upgrade()?;
         let status = status.lock();
         if status.failure.is_some() {
@@ -127,18 +127,18 @@ impl MachineMonitor {
     }
 
     /// Returns the Raft group of each machine, with the machine's progress if it is loading.
-    pub(crate) fn loads(&self) -> Vec<(GroupId, Option<LoadProgress>)> {
+    pub fn loads(&self) -> Vec<(GroupId, Option<LoadProgress>)> {
         self.read_each(|status| status.loading)
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.statuses
             .lock()
             .values()
             .all(|status| status.strong_count() == 0)
     }
 
-    pub(crate) fn warnings(&self) -> Vec<(GroupId, String)> {
+    pub fn warnings(&self) -> Vec<(GroupId, String)> {
         let statuses = self.statuses.lock();
         statuses
             .iter()
@@ -147,11 +147,11 @@ impl MachineMonitor {
     }
 
     /// Returns each machine's traffic since the last call.
-    pub(crate) fn take_traffic(&self) -> Vec<(GroupId, Traffic)> {
+    pub fn take_traffic(&self) -> Vec<(GroupId, Traffic)> {
         self.read_each(|status| std::mem::take(&mut status.traffic))
     }
 
-    pub(crate) fn footprints(&self) -> BTreeMap<GroupId, Footprint> {
+    pub fn footprints(&self) -> BTreeMap<GroupId, Footprint> {
         self.read_each(|status| status.footprint)
             .into_iter()
             .collect()

@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 /// The built-in state machines and those of an embedding program. Each service registers in its constructor.
 pub struct MachineRegistry {
     pub(crate) links: EngineHandles,
-    pub(crate) threads: Arc<MachineThreads>,
+    pub threads: Arc<MachineThreads>,
     sets: Vec<Arc<dyn MachineSet>>,
     handlers: BTreeMap<CallKind, CallHandler>,
     stop: CancellationToken,

@@ -16,11 +16,11 @@ use tokio_util::sync::CancellationToken;
 
 /// A fixed number of single-threaded Tokio runtimes for the built-in state machines, and a pool for applications. Each
 /// starts when its first state machine does.
-pub(crate) struct MachineThreads {
+pub struct MachineThreads {
     runtimes: Mutex<HashMap<(Pool, u64), Handle>>,
     pool_size: u64,
     pub(crate) applications: ElasticPool,
-    pub(crate) monitor: Arc<MachineMonitor>,
+    pub monitor: Arc<MachineMonitor>,
     stop: CancellationToken,
 }
 

@@ -15,11 +15,11 @@ use std::sync::{Arc, OnceLock};
 
 /// The traffic of each partition since the process started.
 #[derive(Debug, Default)]
-pub(crate) struct Traffic {
+pub struct Traffic {
     /// The counters by partition. The map uses a fast hash, because each batch needs a lookup and clients do not choose
     /// the keys.
     flows: RwLock<HashMap<GroupId, Flow, RandomState>>,
-    pub(crate) latencies: RwLock<BTreeMap<TopicId, Arc<TopicLatency>>>,
+    pub latencies: RwLock<BTreeMap<TopicId, Arc<TopicLatency>>>,
 }
 
 #[derive(Debug, Default)]
@@ -42,7 +42,7 @@ impl Flow {
 }
 
 /// Records received, bytes received, records sent and bytes sent.
-pub(crate) type Volume = [u64; 4];
+pub type Volume = [u64; 4];
 
 impl Traffic {
     /// Counts a produced batch. Returns the partition's latency recorder.
@@ -98,7 +98,7 @@ impl Traffic {
     }
 
     /// Returns the bytes that each partition has received and sent.
-    pub(crate) fn by_partition(&self) -> Vec<(GroupId, report::Traffic)> {
+    pub fn by_partition(&self) -> Vec<(GroupId, report::Traffic)> {
         let total = |flow: &Flow| {
             let [_, received, _, sent] = &flow.counts;
             report::Traffic {
@@ -115,7 +115,7 @@ impl Traffic {
     }
 
     /// Returns the sum over all partitions. It decreases when topics are deleted.
-    pub(crate) fn total(&self) -> Volume {
+    pub fn total(&self) -> Volume {
         let flows = self.flows.read();
         std::array::from_fn(|nth| flows.values().map(|flow| flow.counts[nth].get()).sum())
     }
@@ -128,7 +128,7 @@ impl Traffic {
     }
 
     /// Sums the partitions of each topic.
-    pub(crate) fn by_topic(&self, image: &MetadataImage) -> BTreeMap<TopicId, Volume> {
+    pub fn by_topic(&self, image: &MetadataImage) -> BTreeMap<TopicId, Volume> {
         let mut found = BTreeMap::new();
         let flows = self.flows.read();
         for topic in image.topics.iter() {

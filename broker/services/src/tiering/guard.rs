@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 /// A bucket whose uploads and deletions fail unless it has the cluster's marker. Until the cluster has adopted a
 /// bucket, they proceed.
-pub(crate) struct GuardedBucket {
+pub struct GuardedBucket {
     bucket: Arc<dyn Bucket>,
     standing: Arc<Standing>,
     url: String,
@@ -61,7 +61,7 @@ impl GuardedBucket {
     }
 
     /// Returns the cluster's folder, with unguarded access.
-    pub(crate) fn folder(&self) -> Result<ClusterFolder<'_>, BucketError> {
+    pub fn folder(&self) -> Result<ClusterFolder<'_>, BucketError> {
         let Some((cluster, _)) = self.standing.view.image().cluster else {
             return Err(BucketError::Unavailable(
                 "the cluster is still starting".to_owned(),
@@ -80,7 +80,7 @@ impl GuardedBucket {
     }
 
     /// Looks for the marker now, and fails unless this broker may write.
-    pub(crate) async fn verify(&self) -> Result<(), BucketError> {
+    pub async fn verify(&self) -> Result<(), BucketError> {
         self.wait_for_controller().await;
         if self.is_copy() {
             return Err(BucketError::Misconfigured(COPY_ADVICE.to_owned()));
@@ -118,7 +118,7 @@ impl GuardedBucket {
     }
 
     /// Returns whether the marker has vanished while this broker was running, and no other cluster has put its own.
-    pub(crate) async fn is_emptied(&self) -> Result<bool, BucketError> {
+    pub async fn is_emptied(&self) -> Result<bool, BucketError> {
         let found = self.knowledge.lock().marker.map(|(id, _)| id);
         if found.is_none() || found != self.standing.bucket() {
             return Ok(false);
@@ -294,10 +294,10 @@ impl Bucket for GuardedBucket {
 }
 
 /// The next step if a broker's bucket lacks the marker.
-pub(crate) const MARKER_ADVICE: &str = "Correct --bucket, or the share's mount. To move the cluster to this bucket, \
+pub const MARKER_ADVICE: &str = "Correct --bucket, or the share's mount. To move the cluster to this bucket, \
     give it to all brokers and run `raftline bucket adopt`";
 
 /// The cause and the next step if all brokers run on copied data directories.
-pub(crate) const COPY_ADVICE: &str = "this cluster runs on copies of its data directories, so it neither writes to the \
+pub const COPY_ADVICE: &str = "this cluster runs on copies of its data directories, so it neither writes to the \
     bucket nor deletes from it. Give a test system a bucket of its own. Then, or if the original will never run again, \
     run `raftline bucket adopt`";

@@ -20,20 +20,20 @@ pub(super) struct MeteredBucket {
 
 /// The counts of all of a broker's requests.
 #[derive(Default)]
-pub(crate) struct Meters {
+pub struct Meters {
     put: Meter,
     get: Meter,
     list: Meter,
     delete: Meter,
-    pub(crate) uploaded_bytes: Count,
-    pub(crate) downloaded_bytes: Count,
+    pub uploaded_bytes: Count,
+    pub downloaded_bytes: Count,
 }
 
 /// The counts of one operation.
 #[derive(Default)]
-pub(crate) struct Meter {
-    pub(crate) requests: Count,
-    pub(crate) errors: Count,
+pub struct Meter {
+    pub requests: Count,
+    pub errors: Count,
     pub(super) failure: RecentFailure,
 }
 
@@ -53,7 +53,7 @@ impl RecentFailure {
 }
 
 impl Meters {
-    pub(crate) fn by_operation(&self) -> [(&'static str, &Meter); 4] {
+    pub fn by_operation(&self) -> [(&'static str, &Meter); 4] {
         [
             ("put", &self.put),
             ("get", &self.get),

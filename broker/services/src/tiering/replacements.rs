@@ -23,7 +23,7 @@ pub(super) struct Replacement {
 
 impl Tiering {
     /// Starts a replacement, unless one is running or has the same `attempt`. Returns `None` until it has ended.
-    pub(crate) async fn replace_missing(
+    pub async fn replace_missing(
         self: &Arc<Self>,
         group: GroupId,
         attempt: u64,

@@ -7,11 +7,11 @@ use std::collections::BTreeMap;
 
 /// The status of each task, by topic id as text and by partition.
 #[derive(Default)]
-pub(crate) struct RestoreProgress(Mutex<BTreeMap<(String, Option<u32>), RestoreStatus>>);
+pub struct RestoreProgress(Mutex<BTreeMap<(String, Option<u32>), RestoreStatus>>);
 
 /// The progress of one task.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct RestoreStatus {
+pub struct RestoreStatus {
     /// `None` for the controller's task, which finishes the restore.
     pub partition: Option<u32>,
     pub term: u64,
@@ -22,17 +22,17 @@ pub(crate) struct RestoreStatus {
 }
 
 impl RestoreProgress {
-    pub(crate) fn publish(&self, topic: TopicId, status: RestoreStatus) {
+    pub fn publish(&self, topic: TopicId, status: RestoreStatus) {
         self.0
             .lock()
             .insert((topic.to_string(), status.partition), status);
     }
 
-    pub(crate) fn forget(&self, topic: TopicId, partition: Option<u32>) {
+    pub fn forget(&self, topic: TopicId, partition: Option<u32>) {
         self.0.lock().remove(&(topic.to_string(), partition));
     }
 
-    pub(crate) fn of_topic(&self, id: &str) -> Vec<RestoreStatus> {
+    pub fn of_topic(&self, id: &str) -> Vec<RestoreStatus> {
         let keys = (id.to_owned(), None)..=(id.to_owned(), Some(u32::MAX));
         self.0
             .lock()

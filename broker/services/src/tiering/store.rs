@@ -20,13 +20,13 @@ use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 /// The state that only a broker with a bucket has.
-pub(crate) struct Store {
+pub struct Store {
     pub(super) options: BucketOptions,
     /// The bucket for all but the caches.
     pub(super) bucket: Arc<dyn Bucket>,
     /// The same object as `bucket`.
     pub(super) guard: Arc<GuardedBucket>,
-    pub(crate) meters: Arc<Meters>,
+    pub meters: Arc<Meters>,
     pub(super) blocks: Arc<ChunkCache>,
     /// A separate cache, because a reader needs footers while it holds a block.
     small_chunks: Arc<ChunkCache>,
@@ -86,7 +86,7 @@ impl Store {
     }
 
     /// Returns the numbers of hits and misses in the cache of blocks.
-    pub(crate) fn cache_lookups(&self) -> [(&'static str, u64); 2] {
+    pub fn cache_lookups(&self) -> [(&'static str, u64); 2] {
         [
             ("hit", self.blocks.hits.get()),
             ("miss", self.blocks.misses.get()),
@@ -94,7 +94,7 @@ impl Store {
     }
 
     /// Returns each budget's name, used bytes and limit.
-    pub(crate) fn memory(&self) -> [(&'static str, u64, u64); 4] {
+    pub fn memory(&self) -> [(&'static str, u64, u64); 4] {
         [
             ("uploads", &self.upload_memory),
             ("blocks", &self.blocks.memory),

@@ -25,13 +25,13 @@ pub struct BucketWarning {
 
 /// The controller's warnings about differences between the brokers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct SurveyWarnings {
+pub struct SurveyWarnings {
     pub bucket: Vec<BucketWarning>,
     pub options: Vec<String>,
 }
 
 /// An object of a partition's current manifest that could not be replaced.
-pub(crate) struct DamagedObject {
+pub struct DamagedObject {
     pub key: String,
     pub offsets: Range<Offset>,
     /// Whether a listing shows the damage.
@@ -96,7 +96,7 @@ impl Tiering {
     }
 
     /// Remembers a partition's unrepaired object, or forgets it when a new verification begins.
-    pub(crate) fn report_damage(&self, group: GroupId, object: Option<DamagedObject>) {
+    pub fn report_damage(&self, group: GroupId, object: Option<DamagedObject>) {
         let mut damaged = self.damaged.lock();
         damaged.remove(&group);
         damaged.extend(object.map(|object| (group, object)));

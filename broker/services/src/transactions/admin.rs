@@ -258,7 +258,7 @@ impl TransactionCoordinators {
     }
 
     /// Returns the numbers of transactional ids and of open transactions that this broker coordinates.
-    pub(crate) async fn count(&self) -> (usize, usize) {
+    pub async fn count(&self) -> (usize, usize) {
         let mut sums = (0, 0);
         for group in self.coordinator_groups() {
             if let Ok(TransactionResponse::Counted { ids, open }) =

@@ -312,10 +312,13 @@ impl Worker {
         }
         snapshot.commit(job, &statuses, problems).await;
 
-        broker.links.reports.update(&self.link.name, |report| {
-            report.offsets_copied_at_ms = Some(read_at_ms);
-            report.groups = group_count;
-        });
+        self.context
+            .links
+            .reports
+            .update(&self.link.name, |report| {
+                report.offsets_copied_at_ms = Some(read_at_ms);
+                report.groups = group_count;
+            });
         Ok(())
     }
 

@@ -31,7 +31,7 @@ impl LinkOperations for LinkContext {
         bounded(self, update(self, request))
     }
 
-    fn list(&self, _: api::ListLinksRequest) -> LinkFuture<'_, api::ListLinksResponse> {
+    fn list(&self) -> LinkFuture<'_, api::ListLinksResponse> {
         Box::pin(description::list(self))
     }
 

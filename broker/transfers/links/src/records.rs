@@ -67,8 +67,7 @@ pub(crate) async fn run(context: Arc<LinkContext>) {
 
 impl Supervisor {
     async fn reconcile(&mut self) {
-        let broker = Arc::clone(&self.context.broker);
-        let image = broker.view.image();
+        let image = self.context.broker.view.image();
         if self.applied != image.applied {
             self.applied = image.applied;
             self.topics = image
@@ -82,7 +81,7 @@ impl Supervisor {
                 })
                 .cloned()
                 .collect();
-            broker
+            self.context
                 .links
                 .progress
                 .retain_links(|name| image.links.get(name).is_some());
@@ -98,7 +97,7 @@ impl Supervisor {
             // The task must have ended, or it could publish its status again.
             copy.task.shutdown().await;
             if !wanted.contains_key(&group) {
-                broker.links.progress.forget_partition(group.0);
+                self.context.links.progress.forget_partition(group.0);
             }
         }
 
@@ -111,8 +110,12 @@ impl Supervisor {
                     .and_then(|link| self.readers.get(&link.name));
                 let mut task = JoinSet::new();
                 task.spawn(
-                    partition_copy::run(Arc::clone(&broker), assignment.clone(), reader.cloned())
-                        .boxed(),
+                    partition_copy::run(
+                        Arc::clone(&self.context),
+                        assignment.clone(),
+                        reader.cloned(),
+                    )
+                    .boxed(),
                 );
                 RunningCopy { assignment, task }
             });

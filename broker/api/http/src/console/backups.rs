@@ -1,6 +1,6 @@
 //! Lists backups and uploads. The routes require `describe` on the cluster.
 
-use super::{Empty, ViewQuery, ViewResult, Viewer, list_view, listing, not_found, unavailable};
+use super::{Empty, ViewQuery, ViewResult, Viewer, list_view, listing, not_found};
 use crate::json::HttpError;
 use raftline_admin::OperationError;
 use raftline_admin::inspection::answer_cache::RecentAnswers;

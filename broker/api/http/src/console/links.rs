@@ -1,7 +1,6 @@
 //! Lists and describes cluster links. The routes require `describe` on the cluster.
 
-use super::{ViewQuery, ViewResult, Viewer, list_view, listing, not_found, unavailable};
-use crate::json::HttpError;
+use super::{ViewQuery, ViewResult, Viewer, list_view, listing};
 use raftline_admin::operations::links::{DescribeLink, ListLinks};
 use raftline_proto::link_api::{self as pb, PartitionState};
 use serde::Serialize;

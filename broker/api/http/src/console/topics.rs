@@ -121,7 +121,8 @@ pub(super) async fn list(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
     let mut rows = Vec::new();
     let mut seen = 0;
     for topic in shown {
-        let counts = broker
+        let counts = viewer
+            .admin
             .inspection
             .count_partitions(&[topic], &mut seen)
             .await;

@@ -7,6 +7,7 @@ use super::limits::{
     ROUTES_AGE_MAX,
 };
 use super::reader::{Route, SourceReader};
+use crate::context::LinkContext;
 use raftline_admin::links::status::{CopyState, PartitionStatus};
 use raftline_executor::link_copy::{Copier, CopyAction, CopyPolicy, Steps, StopCause};
 use raftline_kafka_client::{
@@ -15,7 +16,6 @@ use raftline_kafka_client::{
 use raftline_proto::ids::{GroupId, Offset, Term, TopicId};
 use raftline_proto::links::{LinkRecord, TopicLink};
 use raftline_proto::time::{Monotonic, Timestamp};
-use raftline_services::broker::Broker;
 use raftline_shard::types::{CopyPosition, CopyRequest, CopyStep, ProduceError};
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -35,7 +35,7 @@ pub(super) struct Assignment {
 }
 
 struct PartitionCopy {
-    broker: Arc<Broker>,
+    context: Arc<LinkContext>,
     assignment: Assignment,
     reader: Option<Arc<SourceReader>>,
     copier: Copier,
@@ -56,14 +56,14 @@ enum Failure {
 
 /// Copies the partition until it is paused, stopped or closed.
 pub(super) async fn run(
-    broker: Arc<Broker>,
+    context: Arc<LinkContext>,
     assignment: Assignment,
     reader: Option<Arc<SourceReader>>,
 ) {
     let mut copy = PartitionCopy {
         copier: Copier::new(assignment.policy, CopyPosition::default()),
-        outdated_at: broker.clock.monotonic(),
-        broker,
+        outdated_at: context.broker.clock.monotonic(),
+        context,
         assignment,
         reader,
         verified: None,
@@ -77,7 +77,7 @@ pub(super) async fn run(
     }
 
     loop {
-        let began_at = copy.broker.clock.monotonic();
+        let began_at = copy.context.broker.clock.monotonic();
         let flow = match copy.step().await {
             Ok(flow) => flow,
             Err(failure) => copy.recover(failure, began_at).await,
@@ -123,7 +123,7 @@ impl PartitionCopy {
     /// Returns the source's leader. If that leader is new, compares its log with the copy instead, and returns `None`
     /// so that the copier decides again.
     async fn verified_route(&mut self, reader: &SourceReader) -> Result<Option<Route>, Failure> {
-        let now = self.broker.clock.monotonic();
+        let now = self.context.broker.clock.monotonic();
         if let Some((route, confirmed_at)) = self.verified
             && now.since(confirmed_at) < ROUTES_AGE_MAX
         {
@@ -161,7 +161,7 @@ impl PartitionCopy {
             .route(&self.assignment.partition, self.outdated_at)
             .await;
 
-        let now = self.broker.clock.monotonic();
+        let now = self.context.broker.clock.monotonic();
         let is_missing = found
             .as_ref()
             .is_err_and(|error| error.code() == Some(ErrorCode::UnknownTopicOrPartition));
@@ -266,13 +266,13 @@ impl PartitionCopy {
             expected_end: position.end_offset,
             expected_state: position.state,
             steps,
-            deadline: self.broker.clock.after(APPEND_TIMEOUT),
+            deadline: self.context.broker.clock.after(APPEND_TIMEOUT),
         };
-        let position = self.broker.partitions.copy(topic, request).await?;
+        let position = self.context.broker.partitions.copy(topic, request).await?;
         self.copier.moved(position);
 
         if self.reader.is_some() {
-            self.broker
+            self.context
                 .links
                 .progress
                 .count_copied(&self.assignment.link.link, bytes);
@@ -291,7 +291,7 @@ impl PartitionCopy {
     ///
     /// The failure counts from the start of its step, so that the first timeout of a hanging source is reported.
     async fn recover(&mut self, failure: Failure, began_at: Monotonic) -> ControlFlow<CopyState> {
-        let now = self.broker.clock.monotonic();
+        let now = self.context.broker.clock.monotonic();
         let duration = now.since(*self.failing_since.get_or_insert(began_at));
         self.verified = None;
         self.outdated_at = now;
@@ -337,7 +337,7 @@ impl PartitionCopy {
         if let Some(reader) = &self.reader
             && reader
                 .stop_lines
-                .admit(self.broker.clock.monotonic())
+                .admit(self.context.broker.clock.monotonic())
                 .is_some()
         {
             tracing::warn!(link, %topic, partition = index, "a linked partition stopped, because {cause}. {}", stop.next_step);
@@ -359,7 +359,7 @@ impl PartitionCopy {
             None
         };
 
-        self.broker.links.progress.publish(PartitionStatus {
+        self.context.links.progress.publish(PartitionStatus {
             link: assignment.link.link.clone(),
             topic: assignment.partition.topic.to_string(),
             partition: assignment.partition.index,
@@ -376,7 +376,7 @@ impl PartitionCopy {
     }
 
     fn now(&self) -> Timestamp {
-        self.broker.clock.now().wall
+        self.context.broker.clock.now().wall
     }
 }
 
