@@ -103,6 +103,7 @@ pub fn login_expired() -> Error {
     )
 }
 
+/// The message that ends a stream whose login has expired.
 pub const LOGIN_EXPIRED: &str = "this stream's login has expired, so the request was not processed. \
     Log in again, and retry on a new stream";
 
@@ -115,12 +116,14 @@ pub fn error(code: ErrorCode, message: impl Into<String>) -> Error {
     }
 }
 
+/// Returns the error for a topic that does not exist.
 pub fn unknown_topic(name: &str) -> Error {
     controller_error(ControllerError::UnknownTopic {
         name: name.to_owned(),
     })
 }
 
+/// Returns the error for a topic that was neither found nor created.
 pub fn no_topic(name: &str, why: TopicError) -> Error {
     match why {
         TopicError::Unknown => unknown_topic(name),
@@ -143,6 +146,7 @@ pub fn no_topic(name: &str, why: TopicError) -> Error {
     }
 }
 
+/// Returns the error for a request that an internal topic does not allow.
 pub fn internal_topic(name: &str, reason: &'static str) -> Error {
     controller_error(ControllerError::InternalTopic {
         name: name.to_owned(),
@@ -158,6 +162,7 @@ pub fn read_only(found: ReadOnlyTopic) -> Error {
     }
 }
 
+/// Returns the error for a partition beyond the topic's `partitions`.
 pub fn unknown_partition(place: PartitionName<'_>, partitions: usize) -> Error {
     error(
         ErrorCode::UnknownTopicOrPartition,
@@ -169,6 +174,7 @@ pub fn unknown_partition(place: PartitionName<'_>, partitions: usize) -> Error {
     )
 }
 
+/// Returns the error that sends a client to the leader of `what`, if one is known.
 pub fn not_leader(what: impl fmt::Display, leader: Option<NodeId>) -> Error {
     let message = match leader {
         Some(leader) => {
@@ -186,10 +192,12 @@ pub fn not_leader(what: impl fmt::Display, leader: Option<NodeId>) -> Error {
     }
 }
 
+/// Returns the error for a request that an overloaded broker did not process.
 pub fn busy() -> Error {
     controller_error(ControllerError::Busy)
 }
 
+/// Returns the error of a leader that has had no current metadata since its start.
 pub fn stale_metadata() -> Error {
     error(
         ErrorCode::Busy,
@@ -198,6 +206,7 @@ pub fn stale_metadata() -> Error {
     )
 }
 
+/// Returns the error for a request that a stopping broker did not process.
 pub fn stopping() -> Error {
     error(
         ErrorCode::Stopping,
@@ -218,6 +227,7 @@ pub fn denied(context: &RequestContext) -> Error {
     )
 }
 
+/// Logs a result of the wrong kind, and returns the error that asks for a bug report.
 pub fn unexpected(found: &impl fmt::Debug) -> Error {
     tracing::debug!(?found, "a request produced the wrong kind of result");
     let text = "internal error: the request produced the wrong kind of result. This is a bug in \
@@ -225,6 +235,7 @@ pub fn unexpected(found: &impl fmt::Debug) -> Error {
     error(ErrorCode::StorageError, text.to_owned())
 }
 
+/// Converts the rejection of an invalid batch.
 pub fn batch(place: PartitionName<'_>, found: &BatchError) -> Error {
     let code = match found {
         BatchError::Crc { .. } => ErrorCode::CorruptBatch,
@@ -242,6 +253,7 @@ pub fn batch(place: PartitionName<'_>, found: &BatchError) -> Error {
     error(code, message)
 }
 
+/// Converts a partition's rejection of a batch.
 pub fn produce(place: PartitionName<'_>, found: &ProduceError) -> Error {
     match found {
         ProduceError::UnknownGroup => not_leader(place, None),
@@ -331,6 +343,7 @@ pub fn produce(place: PartitionName<'_>, found: &ProduceError) -> Error {
     }
 }
 
+/// Converts a partition's rejection of a read.
 pub fn fetch(place: PartitionName<'_>, found: &FetchError) -> Error {
     match found {
         FetchError::UnknownGroup => not_leader(place, None),
@@ -384,6 +397,7 @@ pub fn transaction(id: &str, found: TransactionError) -> Error {
     error(transaction_code(found), message)
 }
 
+/// Returns the API's code for a transaction coordinator's error.
 pub const fn transaction_code(found: TransactionError) -> ErrorCode {
     match found {
         // A coordinator may have appended the request's record before it lost its leadership.

@@ -1,11 +1,11 @@
 //! The broker's management calls, and the background work behind them.
 //!
-//! An operation is one Protobuf request and response, one function, and one row in [`operations`]. The dispatcher runs
+//! An operation is one Protobuf request and response, one function, and one row in [`mod@operations`]. The dispatcher runs
 //! it for gRPC, for the console and for other brokers.
 //!
 //! | purpose | modules |
 //! | --- | --- |
-//! | Calls | [`operations`], [`table`], `dispatch`, [`permissions`], [`api_errors`], `released` |
+//! | Calls | [`mod@operations`], [`table`], `dispatch`, [`permissions`], [`api_errors`], `released` |
 //! | Monitoring | [`findings`], [`health`], [`inspection`], [`metrics`] |
 //! | Checks before data is deleted | `copy_checks`, `disk_loss_check`, `recovery_checks`, `clock_trust` |
 //! | Moving data | `backups`, `topic_restores`, `balancer`, [`links`] |

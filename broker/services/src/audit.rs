@@ -23,6 +23,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use tokio::sync::{Mutex, mpsc, oneshot};
 
+/// This broker's queue of audit events, and the limits on their rate.
 pub struct AuditLog {
     /// The queue of events for the audit topic. `None` if that topic is disabled; rejected requests are then still
     /// logged.

@@ -25,7 +25,7 @@ impl<Question, Answer> Default for RecentAnswers<Question, Answer> {
 }
 
 impl<Question: Ord, Answer> RecentAnswers<Question, Answer> {
-    /// Returns a shared answer if the same query is still running, or finished less than [`SHARED_AGE_MAX`] ago.
+    /// Returns a shared answer if the same query is still running, or finished less than `SHARED_AGE_MAX` ago.
     /// Otherwise runs `ask`.
     pub async fn get(
         &self,

@@ -993,3 +993,41 @@ async fn forwarding_service_rejects_brokers_of_other_clusters() {
     }
     broker.stop().await.unwrap();
 }
+
+#[tokio::test]
+async fn a_broker_runs_only_the_operations_that_brokers_forward() {
+    use tonic::Code::{FailedPrecondition, Internal, Ok as Done, Unimplemented};
+
+    let directory = tempfile::tempdir().unwrap();
+    let broker = start_single_broker(directory.path(), &["--cluster", "ours"]).await;
+    let endpoint = Endpoint::from_shared(format!("http://{}", broker.address)).unwrap();
+    let mut forwarding = ForwardingClient::new(endpoint.connect().await.unwrap());
+
+    let mut run = async |cluster: &str, method: &str, request: &'static [u8]| {
+        let request = peer::OperationRequest {
+            cluster_name: cluster.to_owned(),
+            service: raftline_proto::api::broker_server::SERVICE_NAME.to_owned(),
+            method: method.to_owned(),
+            request: request.into(),
+        };
+
+        match forwarding.run_operation(request).await {
+            Ok(reply) => Ok(tonic::Code::from_i32(reply.get_ref().error_code)),
+            Err(status) => Err(status.code()),
+        }
+    };
+
+    assert_eq!(run("ours", "NodeStatus", b"").await, Ok(Done));
+    assert_eq!(run("ours", "NodeStatus", b"\xff").await, Ok(Internal));
+    assert_eq!(
+        run("theirs", "NodeStatus", b"").await,
+        Err(FailedPrecondition)
+    );
+
+    // The status of the call itself stays OK, because UNIMPLEMENTED there means an older release.
+    assert_eq!(
+        run("ours", "SnapshotMetadata", b"").await,
+        Ok(Unimplemented)
+    );
+    assert_eq!(run("ours", "OfALaterRelease", b"").await, Ok(Unimplemented));
+}

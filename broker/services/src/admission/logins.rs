@@ -58,6 +58,7 @@ pub enum SaslExchange {
     Challenged(ScramMechanism, Box<ScramServer>),
 }
 
+/// The state for verifying passwords and issuing tokens, and the counts of logins.
 pub struct Logins {
     /// A random key of this process. It signs the tokens that are issued after a login, and hashes the cached
     /// passwords.

@@ -13,6 +13,7 @@ use std::future::poll_fn;
 use std::hash::{BuildHasher, Hash, RandomState};
 use std::time::Duration;
 
+/// The clients' use of their quotas.
 #[derive(Default)]
 pub struct Quotas {
     hasher: RandomState,

@@ -94,6 +94,7 @@ const TABLE_SLOTS: usize = 509;
 #[derive(Debug)]
 pub struct ApiTable([OnceLock<Box<ApiCounts>>; TABLE_SLOTS]);
 
+/// The latencies and errors of one request type.
 #[derive(Debug)]
 pub struct ApiCounts {
     pub api_index: usize,

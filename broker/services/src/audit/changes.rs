@@ -30,6 +30,7 @@ pub fn one(
     }]
 }
 
+/// Describes the changes that a command to the controller makes.
 pub fn of_command(command: &ControllerCommand) -> Vec<AuditedChange> {
     use ControllerCommand as Command;
 

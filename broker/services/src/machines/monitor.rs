@@ -87,7 +87,7 @@ impl MachineMonitor {
             .collect()
     }
 
-    /// Returns the Raft groups whose machine [is stopped](MachineStatus::is_stopped).
+    /// Returns the Raft groups whose machine is stopped, as `MachineStatus::is_stopped` defines it.
     pub fn stopped(&self, now: Monotonic) -> BTreeSet<GroupId> {
         self.read_each(|status| status.is_stopped(now))
             .into_iter()

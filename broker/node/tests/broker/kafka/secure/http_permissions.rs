@@ -135,7 +135,7 @@ ResetMode DELETE /mode/t-value alter-configs topic:t";
 
 #[test]
 fn permission_table_covers_every_http_route() {
-    let files = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../api-http/src")).unwrap();
+    let files = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../api/http/src")).unwrap();
     // The crate root defines `serve` and declares no routes.
     let files = files
         .map(|file| file.unwrap().path())
