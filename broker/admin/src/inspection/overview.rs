@@ -2,7 +2,9 @@
 
 use super::answer_cache::RecentAnswers;
 use super::{Inspection, metadata};
-use crate::findings::{self, ClusterState, Findings, NoStatus, messages};
+use crate::findings::{
+    self, ClusterState, Finding, FindingCode, Findings, NoStatus, messages, wording,
+};
 use crate::limits::{SHARED_AGE_MAX, VERDICT_AGE_MAX};
 use crate::operations::cluster::NodeStatus;
 use crate::table::{self, Operation as _};
@@ -226,13 +228,8 @@ fn overview(broker: &Broker, nodes: Statuses, mut reports: Reports) -> ClusterOv
     let state = ClusterState { metadata, nodes };
     let Findings { problems, warnings } = findings::of_cluster(&state);
 
-    // The page lists the problems after the first two below the sentence.
+    let sentence = headline(&problems);
     let problems = messages(&problems);
-    let sentence = match problems.len() {
-        0 => "Healthy: every broker is up, and every partition has a leader and all its replicas."
-            .to_owned(),
-        count => format!("Not healthy: {}.", problems[..count.min(2)].join("; ")),
-    };
 
     let mut led: BTreeMap<Option<u32>, usize> = BTreeMap::new();
     for partition in state.metadata.topics.iter().flat_map(|it| &it.partitions) {
@@ -265,6 +262,26 @@ fn overview(broker: &Broker, nodes: Statuses, mut reports: Reports) -> ClusterOv
         coordinator: state.metadata.coordinator_node,
         topics: state.metadata.topics.len(),
         partitions: led.values().sum(),
+    }
+}
+
+/// Names the brokers that are down, which usually explains the other problems. The page lists all of them below.
+fn headline(problems: &[Finding]) -> String {
+    if problems.is_empty() {
+        return "Healthy: every broker is up, and every partition has a leader and all its replicas.".to_owned();
+    }
+
+    let down: Vec<u32> = problems
+        .iter()
+        .filter(|problem| problem.code == FindingCode::BrokerDown)
+        .filter_map(|problem| problem.subject.broker)
+        .collect();
+
+    match down.len() {
+        0 if problems.len() == 1 => "Not healthy: there is one problem.".to_owned(),
+        0 => "Not healthy: there are several problems.".to_owned(),
+        1 => format!("Not healthy: {} is down.", wording::brokers(&down)),
+        _ => format!("Not healthy: {} are down.", wording::brokers(&down)),
     }
 }
 

@@ -24,7 +24,7 @@ export function Overview() {
         {cluster && (
           <div class={`note ${cluster.healthy ? "good" : "bad"}`}>
             <b>{cluster.sentence}</b>
-            {[...cluster.problems.slice(2), ...cluster.warnings].map((line) => (
+            {[...cluster.problems, ...cluster.warnings].map((line) => (
               <p key={line}>{line}</p>
             ))}
           </div>
