@@ -19,8 +19,13 @@ pub(super) fn draw(frame: &mut Frame<'_>, snapshot: &TopSnapshot, view: &mut Top
         .problems
         .iter()
         .chain(&snapshot.health.warnings);
-    let shown = findings.take(usize::from(frame.area().height / 6));
-    let lines: Vec<Line<'_>> = shown.map(finding_line).collect();
+    let mut lines: Vec<Line<'_>> = findings.map(finding_line).collect();
+    let lines_max = usize::from(frame.area().height / 6).max(1);
+    if lines.len() > lines_max {
+        let hidden = lines.drain(lines_max - 1..).count();
+        lines
+            .push(format!("{hidden} findings are not shown: run `raftline cluster health`").into());
+    }
 
     let heights = [Length(1), Length(cells(lines.len())), Fill(1), Length(1)];
     let [top, health, body, bottom] = Layout::vertical(heights).areas(frame.area());
