@@ -22,7 +22,7 @@ type CounterKey = (Arc<str>, &'static str, Option<IpAddr>);
 /// The name of the limit on all connections of a listener.
 const LISTENER_LIMIT: &str = "max-connections";
 
-/// The open connections that count against the limits for each address and user.
+/// The open connections that count against the limits of each listener and address.
 pub struct ConnectionCounts {
     /// The number of open connections that count against each limit. A counter that reaches zero is removed.
     open: Mutex<HashMap<CounterKey, u32>>,
