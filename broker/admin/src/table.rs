@@ -71,7 +71,7 @@ pub trait Operation: Send + Sync {
 
     fn run(self: Box<Self>, call: Call<'_>) -> BoxFuture<'_, Result<Reply, OperationError>>;
 
-    /// Returns a function that removes from a response what the client may not see.
+    /// Returns a function that removes the names that the client may not describe from a response.
     fn filter(&self) -> Option<ResponseFilter> {
         None
     }
