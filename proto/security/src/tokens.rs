@@ -20,6 +20,18 @@ pub struct TokenRules {
     pub clock_skew: Duration,
     /// The claim that names the user, usually `sub`.
     pub user_claim: String,
+    /// The claim that lists the user's groups. Dots lead into nested objects. With `None`, no user has groups.
+    pub groups_claim: Option<String>,
+}
+
+/// The content of a valid token.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct VerifiedToken {
+    pub user: String,
+    /// The names of the user's groups, as the token has them.
+    pub groups: Vec<String>,
+    /// The time until the token expires.
+    pub lifetime: Duration,
 }
 
 /// The reason why a token is rejected. It never quotes the token.
@@ -61,6 +73,16 @@ pub enum TokenError {
     NoAudience,
     #[error("the token names a reserved user (ANONYMOUS or *)")]
     ReservedUser,
+    #[error(
+        "the token's groups claim is neither a name nor a list of names: check the broker's \
+         oauth-groups-claim setting"
+    )]
+    MalformedGroups,
+    #[error(
+        "the token's issuer left out the user's groups, because they are too many. Configure the issuer to \
+         list only the groups that are assigned to this application"
+    )]
+    OmittedGroups,
 }
 
 /// The reason why a document is not a JWKS.
@@ -103,7 +125,7 @@ impl KeySet {
         self.0.is_empty()
     }
 
-    /// Verifies a token, and returns its user and its remaining lifetime from `now`.
+    /// Verifies a token, and returns its user, its groups and its remaining lifetime from `now`.
     ///
     /// # Errors
     /// Returns the first problem found. The claims are checked only after the signature is verified.
@@ -112,7 +134,7 @@ impl KeySet {
         token: &Secret,
         rules: &TokenRules,
         now: Timestamp,
-    ) -> Result<(String, Duration), TokenError> {
+    ) -> Result<VerifiedToken, TokenError> {
         let claims = self.claims(token, rules)?;
         check_audience(&claims, rules)?;
 
@@ -142,10 +164,16 @@ impl KeySet {
             return Err(TokenError::ReservedUser);
         }
 
-        Ok((
-            user.to_owned(),
-            Duration::from_secs_f64(left.min(LIFETIME_SECONDS_MAX)),
-        ))
+        let groups = match &rules.groups_claim {
+            Some(claim) => groups_of(&claims, claim)?,
+            None => Vec::new(),
+        };
+
+        Ok(VerifiedToken {
+            user: user.to_owned(),
+            groups,
+            lifetime: Duration::from_secs_f64(left.min(LIFETIME_SECONDS_MAX)),
+        })
     }
 
     /// Returns whether the token names a key that is not in this set, which may be a newer key. Verifies no signature.
@@ -194,6 +222,12 @@ impl KeySet {
     }
 }
 
+/// Returns whether a secret starts with the header of a JWT. Verifies nothing.
+#[must_use]
+pub fn is_jwt(secret: &Secret) -> bool {
+    jsonwebtoken::decode_header(secret.expose()).is_ok()
+}
+
 fn check_audience(claims: &Value, rules: &TokenRules) -> Result<(), TokenError> {
     if rules.audiences == ["*"] {
         return Ok(());
@@ -216,6 +250,41 @@ fn check_audience(claims: &Value, rules: &TokenRules) -> Result<(), TokenError> 
         .any(is_expected)
         .then_some(())
         .ok_or(TokenError::Audience)
+}
+
+/// Reads the groups. Fails unless it finds all of them, because a lost group could have a deny ACL.
+fn groups_of(claims: &Value, claim: &str) -> Result<Vec<String>, TokenError> {
+    // OpenID Connect lists the claims that must be fetched from elsewhere in `_claim_names`.
+    let is_elsewhere = |name: &str| claims["_claim_names"].get(name).is_some();
+    if is_elsewhere(claim) {
+        return Err(TokenError::OmittedGroups);
+    }
+
+    // Microsoft Entra marks an overflow in one of these ways, even if it would have put the groups into `roles`.
+    let has_overflowed = is_elsewhere("groups") || claims.get("hasgroups").is_some();
+    let names = match nested_claim(claims, claim) {
+        None | Some(Value::Null) if has_overflowed => return Err(TokenError::OmittedGroups),
+        // Issuers leave out the claim of a user without groups.
+        None | Some(Value::Null) => return Ok(Vec::new()),
+        Some(Value::Array(several)) => several.as_slice(),
+        Some(one) => std::slice::from_ref(one),
+    };
+
+    names
+        .iter()
+        .map(|name| name.as_str().map(str::to_owned))
+        .collect::<Option<_>>()
+        .ok_or(TokenError::MalformedGroups)
+}
+
+/// Finds a claim by its path. A dot can also be part of a name, as in `https://example.com/groups`.
+fn nested_claim<'a>(object: &'a Value, path: &str) -> Option<&'a Value> {
+    if let Some(claim) = object.get(path) {
+        return Some(claim);
+    }
+
+    path.match_indices('.')
+        .find_map(|(dot, _)| nested_claim(object.get(&path[..dot])?, &path[dot + 1..]))
 }
 
 impl PublishedKey {
@@ -251,7 +320,7 @@ mod tests {
     use crate::dev::TokenIssuer;
     use serde_json::json;
 
-    fn verify(issuer: &TokenIssuer, token: &str) -> Result<(String, Duration), TokenError> {
+    fn verify(issuer: &TokenIssuer, token: &str) -> Result<VerifiedToken, TokenError> {
         verify_audience(issuer, token, ("aud", "a"))
     }
 
@@ -259,13 +328,14 @@ mod tests {
         issuer: &TokenIssuer,
         token: &str,
         (claim, audience): (&str, &str),
-    ) -> Result<(String, Duration), TokenError> {
+    ) -> Result<VerifiedToken, TokenError> {
         let rules = TokenRules {
             issuer: "i".into(),
             audiences: vec![audience.into()],
             audience_claim: claim.into(),
             clock_skew: Duration::from_secs(30),
             user_claim: "sub".into(),
+            groups_claim: None,
         };
 
         KeySet::parse(issuer.jwks().as_bytes()).unwrap().verify(
@@ -303,7 +373,8 @@ mod tests {
             let mut claims = claims();
             claims[claim] = value;
             assert_eq!(
-                verify(&issuer, &issuer.sign(&claims.to_string())).map(|(_, left)| left.as_secs()),
+                verify(&issuer, &issuer.sign(&claims.to_string()))
+                    .map(|token| token.lifetime.as_secs()),
                 expected,
                 "{claims}"
             );
@@ -353,6 +424,56 @@ mod tests {
         );
         assert_eq!(verify(("client_id", "other")), Err(TokenError::Audience));
         assert_eq!(verify(("aud", "app")), Err(TokenError::NoAudience));
+    }
+
+    #[test]
+    fn groups_are_ignored_unless_their_claim_is_configured() {
+        let issuer = TokenIssuer::new("k");
+        let mut claims = claims();
+        claims["groups"] = json!(["eng"]);
+        claims["hasgroups"] = json!(true);
+
+        let token = verify(&issuer, &issuer.sign(&claims.to_string())).unwrap();
+        assert!(token.groups.is_empty());
+    }
+
+    #[test]
+    fn groups_are_read_from_a_plain_or_nested_claim() {
+        for (claim, claims, expected) in [
+            ("groups", json!({"groups": ["a", "b c"]}), "a+b c"),
+            ("groups", json!({"groups": "a,b"}), "a,b"),
+            ("groups", json!({"groups": null}), ""),
+            ("groups", json!({}), ""),
+            ("realm.roles", json!({"realm": {"roles": ["a"]}}), "a"),
+            ("realm.roles", json!({"realm": {}}), ""),
+            ("https://a.b/c", json!({"https://a.b/c": ["a"]}), "a"),
+            ("a.b.c.d", json!({"a": {"b.c": {"d": ["a"]}}}), "a"),
+            ("roles", json!({"roles": ["a"], "hasgroups": true}), "a"),
+        ] {
+            let groups = groups_of(&claims, claim).unwrap();
+            assert_eq!(groups.join("+"), expected, "{claims}");
+        }
+    }
+
+    #[test]
+    fn a_token_whose_groups_may_be_incomplete_is_rejected() {
+        use TokenError::{MalformedGroups, OmittedGroups};
+
+        let link = json!({"groups": "src1"});
+        for (claim, claims, expected) in [
+            ("groups", json!({"_claim_names": link}), OmittedGroups),
+            ("roles", json!({"_claim_names": link}), OmittedGroups),
+            (
+                "groups",
+                json!({"_claim_names": link, "groups": ["a"]}),
+                OmittedGroups,
+            ),
+            ("groups", json!({"hasgroups": true}), OmittedGroups),
+            ("groups", json!({"groups": ["a", 7]}), MalformedGroups),
+            ("groups", json!({"groups": {"a": true}}), MalformedGroups),
+        ] {
+            assert_eq!(groups_of(&claims, claim), Err(expected), "{claims}");
+        }
     }
 
     #[test]

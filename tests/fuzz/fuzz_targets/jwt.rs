@@ -28,6 +28,7 @@ fuzz_target!(|text: &str| {
         audience_claim,
         clock_skew,
         user_claim,
+        groups_claim: Some("realm.groups".into()),
     };
     let is_taken = |keys: &KeySet, token: &str| {
         keys.verify(&Secret::new(token), &rules, Timestamp(1000))

@@ -698,6 +698,12 @@ pub const KEYS: &[Key] = &[
         "sub",
         "OAuth token claim that holds the user name",
     ),
+    unset(
+        "oauth-groups-claim",
+        "CLAIM",
+        "OAuth token claim that lists the user's groups for Group:NAME ACLs, such as groups or \
+         realm_access.roles [default: users have no groups]",
+    ),
     one(
         "oauth-clock-skew-ms",
         "MS",

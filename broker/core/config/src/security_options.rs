@@ -243,7 +243,14 @@ impl Reader<'_> {
     fn oauth(&self) -> Result<Option<OAuthConfig>, ConfigError> {
         let expected = "a file path, or an https:// URL that contains no password \
              (http:// is allowed only for loopback addresses)";
+        let groups_claim = self.text("oauth-groups-claim")?;
         let Some(jwks) = self.optional("oauth-jwks", expected, jwks_source)? else {
+            if groups_claim.is_some() {
+                return Err(ConfigError::Needed {
+                    key: "oauth-jwks",
+                    by: "oauth-groups-claim",
+                });
+            }
             return Ok(None);
         };
 
@@ -263,6 +270,7 @@ impl Reader<'_> {
             audience_claim: needed("oauth-audience-claim")?,
             clock_skew: self.duration("oauth-clock-skew-ms", 0, 3_600_000)?,
             user_claim: needed("oauth-user-claim")?,
+            groups_claim,
         };
 
         Ok(Some(OAuthConfig {

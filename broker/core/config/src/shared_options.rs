@@ -34,7 +34,7 @@ fn normalized(name: &str, text: &str) -> Vec<String> {
     }
 }
 
-const NAMES: [&str; 23] = [
+const NAMES: [&str; 24] = [
     "acls",
     "allow-everyone-if-no-acl-found",
     "audit",
@@ -52,6 +52,7 @@ const NAMES: [&str; 23] = [
     "group-max-session-timeout-ms",
     "group-max-size",
     "group-min-session-timeout-ms",
+    "oauth-groups-claim",
     "offset-metadata-max-bytes",
     "offsets-retention-minutes",
     "super-users",

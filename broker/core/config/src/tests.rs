@@ -623,6 +623,7 @@ fn incomplete_security_settings_are_rejected() {
         ),
         ("--tls-key=-----BEGINplanted", "`(hidden)`"),
         ("--oauth-jwks=f --oauth-issuer=i", "give --oauth-audience"),
+        ("--oauth-groups-claim=groups", "give --oauth-jwks"),
         ("--sasl-mechanisms=OAUTHBEARER", "requires --oauth-jwks"),
         ("--super-users=User:a,User:b", "semicolons"),
         (

@@ -332,7 +332,9 @@ impl Admission {
             &issuer.config.rules,
             self.clock.now().wall,
         );
-        let (user, left) = verified.map_err(|error| LoginError::Refused(error.to_string()))?;
+        let verified = verified.map_err(|error| LoginError::Refused(error.to_string()))?;
+        let user = verified.user;
+        let left = verified.lifetime;
 
         if claimed.is_some_and(|claimed| claimed != user) {
             return Err(SaslError::OtherIdentity.into());
