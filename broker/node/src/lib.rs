@@ -39,7 +39,11 @@ pub fn run(args: impl IntoIterator<Item = OsString>) -> ExitCode {
     .register();
 
     let parsed = config::parse(args);
-    let unread = config::unknown_variable_warnings();
+    let mut unread = config::unknown_variable_warnings();
+    if let Ok(Invocation::Run(config) | Invocation::Check(config)) = &parsed {
+        unread.extend(config::ignored_kafka_variable_warnings(config));
+    }
+
     if !matches!(parsed, Ok(Invocation::Run(_))) {
         // Print these first, because a misspelt variable may be the cause of the other errors.
         for line in unread.iter() {

@@ -231,6 +231,15 @@ pub const KEYS: &[Key] = &[
         )
     },
     Key {
+        arity: Arity::Switch,
+        ..one(
+            "kafka-variables",
+            "",
+            "false",
+            "Read the options that are not set otherwise from the KAFKA_* variables of Kafka's container images",
+        )
+    },
+    Key {
         dev_default: Some("127.0.0.1:9292"),
         ..unset(
             "http",

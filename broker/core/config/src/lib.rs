@@ -303,6 +303,19 @@ pub fn unknown_variable_warnings() -> Vec<String> {
         .collect()
 }
 
+/// Returns a warning for each `KAFKA_*` environment variable that `--kafka-variables` does not translate, or that
+/// another source overrides. The warnings omit the values, which may be passwords.
+#[must_use]
+pub fn ignored_kafka_variable_warnings(config: &Config) -> Vec<String> {
+    let names = std::env::vars_os().map(|(name, _)| name.to_string_lossy().into_owned());
+    let line = |name: String| format!("{} is ignored", name.escape_debug());
+
+    sources::kafka_variables::ignored(&config.values, names)
+        .into_iter()
+        .map(line)
+        .collect()
+}
+
 const NO_OTLP: &str = "this raftlined was built without trace export. Remove the option, or rebuild \
     raftlined with `cargo build --features otlp`";
 
@@ -313,6 +326,9 @@ fn cores() -> usize {
 fn resolve(values: &Values, cores: usize) -> Result<Config, ConfigError> {
     let reader = Reader { values };
     let dev: bool = reader.required("dev", "true or false", |text| text.parse().ok())?;
+    reader.required("kafka-variables", "true or false", |text| {
+        text.parse::<bool>().ok()
+    })?;
     let adopts_copy: bool =
         reader.required("adopt-copy", "true or false", |text| text.parse().ok())?;
     let copies = if adopts_copy {

@@ -3,6 +3,7 @@
 
 mod derived;
 mod kafka_properties;
+pub(crate) mod kafka_variables;
 
 use super::ConfigError;
 use super::keys::{Arity, KEYS, Key};
@@ -61,6 +62,11 @@ impl Values {
     /// Returns the value of the key `name`, if it has one.
     pub fn get(&self, name: &str) -> Option<&Value> {
         self.0.get(name)
+    }
+
+    /// Returns whether the switch `name` is on.
+    fn is_on(&self, name: &str) -> bool {
+        self.get(name).is_some_and(|value| value.texts == ["true"])
     }
 
     /// Returns every key's value and origin as a JSON object.
@@ -186,6 +192,10 @@ pub fn gather(
         }
     }
 
+    if values.is_on("kafka-variables") {
+        kafka_variables::translate(&mut values, environment)?;
+    }
+
     with_defaults(values)
 }
 
@@ -214,9 +224,7 @@ pub(crate) fn gather_options(options: &[(String, String)]) -> Result<Values, Con
 
 /// Adds the default and derived values of the keys that are not set.
 fn with_defaults(mut values: Values) -> Result<Values, ConfigError> {
-    let dev = values
-        .get("dev")
-        .is_some_and(|value| value.texts == ["true"]);
+    let dev = values.is_on("dev");
     for key in KEYS {
         let (default, origin) = match key.dev_default {
             Some(default) if dev => (Some(default), Origin::Dev),

@@ -1,0 +1,238 @@
+//! Translates the `KAFKA_*` variables of Kafka's container images into options, with `--kafka-variables`.
+
+mod listeners;
+#[cfg(test)]
+mod tests;
+
+use super::kafka_properties::EQUIVALENTS;
+use super::{Origin, Value, Values};
+use crate::ConfigError;
+use crate::keys::Key;
+use std::ffi::OsString;
+
+const PREFIX: &str = "KAFKA_";
+
+/// The gRPC port of every broker in `controller.quorum.voters`. That property only has the controller listener's port.
+const GRPC_PORT: u16 = 9192;
+
+/// The properties that shape other options without being the origin of any.
+const AUXILIARY_PROPERTIES: [&str; 3] = [
+    "controller.listener.names",
+    "listener.security.protocol.map",
+    "process.roles",
+];
+
+/// A variable that sets one of Kafka's broker properties.
+struct Variable {
+    name: String,
+    text: String,
+}
+
+impl Variable {
+    fn items(&self) -> impl Iterator<Item = &str> {
+        self.text
+            .split(',')
+            .map(str::trim)
+            .filter(|item| !item.is_empty())
+    }
+
+    /// Returns the error that explains why the variable cannot become the option `key`.
+    fn refusal(&self, key: &'static str, why: String) -> ConfigError {
+        ConfigError::Unusable {
+            key,
+            value: self.text.escape_debug().to_string(),
+            origin: Origin::Environment(self.name.clone()),
+            why,
+        }
+    }
+}
+
+struct Translation<'a> {
+    values: &'a mut Values,
+    environment: &'a dyn Fn(&str) -> Option<OsString>,
+}
+
+/// Sets the options that no other source has set.
+pub(super) fn translate(
+    values: &mut Values,
+    environment: &dyn Fn(&str) -> Option<OsString>,
+) -> Result<(), ConfigError> {
+    let mut translation = Translation {
+        values,
+        environment,
+    };
+
+    translation.equivalents();
+    translation.retention();
+    translation.membership()?;
+    translation.listeners()?;
+
+    if let Some(directories) = translation.get("log.dirs").or(translation.get("log.dir"))
+        && let Some(first) = directories.items().next()
+    {
+        // The volume may belong to root, or still hold Kafka's files.
+        translation.set("data-dir", vec![format!("{first}/raftline")], &directories);
+    }
+
+    if let Some(authorizer) = translation.get("authorizer.class.name") {
+        translation.set("acls", vec!["enforce".to_owned()], &authorizer);
+    }
+
+    Ok(())
+}
+
+/// Returns the `KAFKA_*` variables among `names` that have no effect on `values`.
+pub(crate) fn ignored(values: &Values, names: impl Iterator<Item = String>) -> Vec<String> {
+    if !values.is_on("kafka-variables") {
+        return Vec::new();
+    }
+
+    let mut used: Vec<String> = AUXILIARY_PROPERTIES
+        .into_iter()
+        .flat_map(spellings)
+        .collect();
+    for value in values.0.values() {
+        if let Origin::Environment(name) = &value.origin {
+            used.push(name.clone());
+        }
+    }
+
+    names
+        .filter(|name| name.starts_with(PREFIX) && !used.contains(name))
+        .collect()
+}
+
+/// Returns a property's variable in Apache's and Confluent's images, and in Bitnami's.
+fn spellings(property: &str) -> [String; 2] {
+    let suffix = property.to_uppercase().replace('.', "_");
+    [format!("{PREFIX}{suffix}"), format!("{PREFIX}CFG_{suffix}")]
+}
+
+impl Translation<'_> {
+    /// Returns the variable of a property. As in Kafka's images, an empty variable counts as unset.
+    fn get(&self, property: &str) -> Option<Variable> {
+        for name in spellings(property) {
+            let text = (self.environment)(&name).unwrap_or_default();
+            let text = text.to_string_lossy().trim().to_owned();
+
+            if !text.is_empty() {
+                return Some(Variable { name, text });
+            }
+        }
+
+        None
+    }
+
+    fn set(&mut self, key: &'static str, texts: Vec<String>, source: &Variable) {
+        let origin = Origin::Environment(source.name.clone());
+        self.values.0.entry(key).or_insert(Value { texts, origin });
+    }
+
+    fn equivalents(&mut self) {
+        for (property, key) in EQUIVALENTS {
+            let Some(variable) = self.get(property) else {
+                continue;
+            };
+
+            // Kafka reads booleans in any case, and Compose tools write YAML's as `True`.
+            let is_boolean = Key::find(key).is_some_and(|key| ["", "BOOL"].contains(&key.value));
+            let text = if is_boolean {
+                variable.text.to_lowercase()
+            } else {
+                variable.text.clone()
+            };
+
+            self.set(key, vec![text], &variable);
+        }
+    }
+
+    /// Translates the coarser units of the retention time. As in Kafka, the finest unit wins.
+    fn retention(&mut self) {
+        for (property, unit) in [("log.retention.minutes", "m"), ("log.retention.hours", "h")] {
+            let Some(variable) = self.get(property) else {
+                continue;
+            };
+
+            let text = match variable.text.as_str() {
+                "-1" => "-1".to_owned(),
+                count => format!("{count}{unit}"),
+            };
+            self.set("default-retention-ms", vec![text], &variable);
+        }
+    }
+
+    /// Translates the broker's id and the voters. If Kafka's ids start at 0, each becomes one higher.
+    fn membership(&mut self) -> Result<(), ConfigError> {
+        if let Some(roles) = self.get("process.roles") {
+            let has = |role| roles.items().any(|item| item.eq_ignore_ascii_case(role));
+            if !has("broker") || !has("controller") {
+                let why = "Raftline has no separate controllers. Give every broker the roles broker,controller, list \
+                           the brokers as the voters, and remove the controllers' containers";
+                return Err(roles.refusal("peer", why.to_owned()));
+            }
+        }
+
+        let voters = self.get("controller.quorum.voters");
+        let members = match &voters {
+            Some(voters) => members(voters)?,
+            None => Vec::new(),
+        };
+
+        let Some(variable) = self.get("node.id").or(self.get("broker.id")) else {
+            return match voters {
+                Some(voters) if members.len() > 1 => {
+                    let why = "this broker has no id. Set KAFKA_NODE_ID to one of the voters' ids";
+                    Err(voters.refusal("peer", why.to_owned()))
+                }
+                _ => Ok(()),
+            };
+        };
+
+        // With -1, Kafka generates an id.
+        if variable.text == "-1" && members.len() <= 1 {
+            return Ok(());
+        }
+        let Ok(own) = variable.text.parse::<u32>() else {
+            return Err(variable.refusal("node-id", "the id must be a whole number".to_owned()));
+        };
+
+        let shift = u64::from(own == 0 || members.iter().any(|(id, _)| *id == 0));
+        let shifted = |id: u32| u64::from(id) + shift;
+        self.set("node-id", vec![shifted(own).to_string()], &variable);
+
+        let Some(voters) = voters else {
+            return Ok(());
+        };
+        let Some((_, host)) = members.iter().find(|(id, _)| *id == own) else {
+            let why = format!("broker {own} is not among the voters. Add it to them");
+            return Err(voters.refusal("peer", why));
+        };
+
+        if members.len() > 1 {
+            let peers = members
+                .iter()
+                .map(|(id, host)| format!("{}={host}:{GRPC_PORT}", shifted(*id)));
+
+            self.set("peer", peers.collect(), &voters);
+            self.set(
+                "advertise-grpc",
+                vec![format!("{host}:{GRPC_PORT}")],
+                &voters,
+            );
+        }
+
+        Ok(())
+    }
+}
+
+/// Returns the id and the host of each voter.
+fn members(voters: &Variable) -> Result<Vec<(u32, String)>, ConfigError> {
+    let parse = |item: &str| {
+        let (id, address) = item.split_once('@')?;
+        let (host, _) = address.rsplit_once(':')?;
+        Some((id.parse().ok()?, host.to_owned()))
+    };
+
+    let members: Option<Vec<_>> = voters.items().map(parse).collect();
+    members.ok_or_else(|| voters.refusal("peer", "each voter must be ID@HOST:PORT".to_owned()))
+}
