@@ -16,6 +16,7 @@ COPY --from=build-dev /dev-image/root /
 COPY --from=build-dev --chown=10001:10001 /dev-image/empty /var/lib/raftline
 USER 10001:10001
 ENV PATH=/usr/bin:/bin
+WORKDIR /tmp
 EXPOSE 9092 9192 9292 2379 9492
 HEALTHCHECK --interval=1s --timeout=5s --start-period=30s CMD ["raftline-dev", "health"]
 CMD ["raftline-dev", "run"]

@@ -21,7 +21,15 @@ import urllib.request
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import IO, Any
 
-from harness import CLI, ROOT, TARGET, needs_program, plain_environment, wait_for
+from harness import (
+    CLI,
+    ROOT,
+    TARGET,
+    needs_file,
+    needs_program,
+    plain_environment,
+    wait_for,
+)
 
 TOOLS = TARGET / "deployment-tools"
 PACKAGES = ("actionlint", "docker-compose", "etcd", "kubernetes-client", "kubernetes-helm", "kubernetes-server", "prometheus")
@@ -54,6 +62,30 @@ def isolate() -> pathlib.Path:
     else:
         shutil.rmtree(scratch)
     sys.exit(code)
+
+
+def isolate_podman() -> pathlib.Path:
+    """Like `isolate`, and also gives Podman a state and a network that are private to the script."""
+    needs_program("busybox", "busybox-static")
+    for program in ("podman", "podman-compose", "runc", "iptables"):
+        needs_program(program, program)
+    for helper in ("netavark", "aardvark-dns"):
+        needs_file(f"/usr/lib/podman/{helper}", helper)
+
+    scratch = isolate()
+    run("mount", "-t", "tmpfs", "tmpfs", "/run")
+
+    (scratch / "containers.conf").write_text(
+        '[containers]\ndefault_ulimits = []\n[engine]\nruntime = "runc"\ncgroup_manager = "cgroupfs"\nevents_logger = "none"\n'
+        f'[network]\nnetwork_backend = "netavark"\nnetwork_config_dir = "{scratch}/networks"\n'
+    )
+    (scratch / "storage.conf").write_text(f'[storage]\ndriver = "vfs"\ngraphroot = "{scratch}/storage"\nrunroot = "/run/storage"\n')
+    os.environ.update(CONTAINERS_CONF=f"{scratch}/containers.conf", CONTAINERS_STORAGE_CONF=f"{scratch}/storage.conf")
+    return scratch
+
+
+def is_healthy(container: str) -> bool:
+    return subprocess.run(["podman", "healthcheck", "run", container], capture_output=True, check=False).returncode == 0
 
 
 def run(*command: object, stdin: str = "", cwd: pathlib.Path = ROOT, fails: bool = False) -> str:
