@@ -13,6 +13,7 @@ mod messages;
 mod registry;
 mod source;
 mod types;
+mod url;
 mod wire;
 
 pub use connection::Connection;
@@ -22,6 +23,7 @@ pub use raftline_kafka::error::ErrorCode;
 pub use registry::RegistryClient;
 pub use source::Source;
 pub use types::*;
+pub use url::percent_encode;
 
 #[cfg(test)]
 mod tests;

@@ -68,21 +68,6 @@ impl RegistryClient {
         self.attempt(path).await
     }
 
-    /// Percent-encodes a subject for use in a path or a query.
-    #[must_use]
-    pub fn escape(segment: &str) -> String {
-        let mut escaped = String::new();
-        for byte in segment.bytes() {
-            if byte.is_ascii_alphanumeric() || b"-_.~".contains(&byte) {
-                escaped.push(char::from(byte));
-            } else {
-                escaped.push_str(&format!("%{byte:02X}"));
-            }
-        }
-
-        escaped
-    }
-
     async fn attempt(&self, path: &str) -> Result<Value> {
         self.pacer.wait().await;
 

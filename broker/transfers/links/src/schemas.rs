@@ -7,7 +7,7 @@ use crate::limits::SCHEMA_PASSES_MAX;
 use crate::problems::{Problem, Problems, error, unavailable, unreadable, warning};
 use crate::settings::Job;
 use parking_lot::Mutex;
-use raftline_kafka_client::{ClientError, RegistryClient};
+use raftline_kafka_client::{ClientError, RegistryClient, percent_encode};
 use raftline_proto::ids::SchemaId;
 use raftline_proto::metadata::SchemaReference;
 use raftline_schemas::Language;
@@ -174,7 +174,7 @@ impl Importer<'_> {
     /// Returns false if a version waits for a schema that it references.
     async fn copy_subject(&self, name: &str) -> Result<bool, Problem> {
         let subject = subject_name(name).map_err(|cause| unsupported(name, cause))?;
-        let path = format!("/subjects/{}/versions", RegistryClient::escape(subject));
+        let path = format!("/subjects/{}/versions", percent_encode(subject));
 
         // In the other order, a version that is registered between the two requests would look deleted.
         let all: BTreeSet<u32> = self
@@ -301,7 +301,7 @@ impl Importer<'_> {
 
     async fn copy_settings(&self, scope: &str) -> Result<(), Problem> {
         let broker = &self.job.context.broker;
-        let path = format!("/config/{}", RegistryClient::escape(scope));
+        let path = format!("/config/{}", percent_encode(scope));
         let found: Option<SourceSettings> = self.get(scope, path.trim_end_matches('/')).await?;
         if self.cache.settings.lock().get(scope) == found.as_ref() {
             return Ok(());

@@ -1,7 +1,7 @@
 //! The schema registry's client.
 
 use super::credentials::load;
-use crate::{ClientError, Credentials, RegistryClient};
+use crate::{ClientError, Credentials, RegistryClient, percent_encode};
 use serde_json::{Value, json};
 use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
@@ -14,7 +14,7 @@ async fn get(status: &str, body: &str) -> Result<Value, ClientError> {
     let client = RegistryClient::new(&url, &load("basic.auth.user.info=a:b").unwrap()).unwrap();
     let task = tokio::spawn(async move {
         client
-            .get(&format!("/subjects/{}", RegistryClient::escape("a/b")))
+            .get(&format!("/subjects/{}", percent_encode("a/b")))
             .await
     });
 
