@@ -2,7 +2,7 @@
 
 mod login;
 
-use crate::credentials::Credentials;
+use crate::credentials::{Credentials, Login};
 use crate::error::{ClientError, printable};
 use crate::fetch::FetchSession;
 use crate::limits::{
@@ -63,6 +63,12 @@ impl Connection {
     pub fn without_fetch_session(mut self) -> Self {
         self.session.is_disabled = true;
         self
+    }
+
+    /// Returns the credentials with which this connection logs in, also when it renews its session.
+    #[must_use]
+    pub fn credentials(&self) -> &Credentials {
+        &self.settings.credentials
     }
 
     /// Looks up offsets in partitions that this broker leads.
@@ -149,6 +155,11 @@ impl Connection {
     }
 
     pub(crate) async fn open(address: &str, settings: &Arc<Settings>) -> Result<Self> {
+        // The login then finds the token in the cache, so a slow token server is not reported as a slow broker.
+        if let Some(Login::OAuth { tokens, .. }) = &settings.credentials.login {
+            Box::pin(tokens.token()).await?;
+        }
+
         let opening = Box::pin(async {
             let stream = tls::connect(address, settings.credentials.tls.clone())
                 .await

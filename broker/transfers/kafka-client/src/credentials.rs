@@ -2,15 +2,19 @@
 //!
 //! Errors name keys and never quote values, because a stray backslash joins the next line's password to any value.
 
+mod aws;
 mod directory;
 mod jaas;
+mod login;
+mod oauth;
 mod properties;
 mod tls;
+
+pub(crate) use login::{Account, Login};
 
 use crate::error::{ClientError, printable};
 use directory::SecretsDirectory;
 use properties::Properties;
-use raftline_proto::access::ScramMechanism;
 use raftline_security::Secret;
 use raftline_security::rustls::ClientConfig;
 use std::fmt;
@@ -19,7 +23,7 @@ use std::sync::Arc;
 
 /// The TLS settings and logins for a source and its schema registry. The default is plaintext without a login.
 ///
-/// Two values are equal if they were read from files with the same contents.
+/// Two values are equal if they were read from files with the same contents. Clones share their OAuth token.
 #[derive(Clone, Default)]
 pub struct Credentials {
     pub(crate) tls: Option<Arc<ClientConfig>>,
@@ -31,19 +35,6 @@ pub struct Credentials {
     registry_url: Option<String>,
     has_known_key: bool,
     fingerprint: [u8; 32],
-}
-
-#[derive(Clone)]
-pub(crate) struct Login {
-    pub(crate) mechanism: Mechanism,
-    pub(crate) user: String,
-    pub(crate) password: Secret,
-}
-
-#[derive(Clone, Copy)]
-pub(crate) enum Mechanism {
-    Plain,
-    Scram(ScramMechanism),
 }
 
 impl Credentials {
@@ -62,12 +53,6 @@ impl Credentials {
     #[must_use]
     pub fn registry_url(&self) -> Option<&str> {
         self.registry_url.as_deref()
-    }
-
-    /// Returns the SASL user name.
-    #[must_use]
-    pub fn user(&self) -> Option<&str> {
-        self.login.as_ref().map(|login| login.user.as_str())
     }
 
     pub(crate) fn registry_tls(&self) -> Result<Arc<ClientConfig>, ClientError> {
@@ -105,7 +90,9 @@ impl Credentials {
             }
         };
 
-        let login = has_login.then(|| login(&properties)).transpose()?;
+        let login = has_login
+            .then(|| Login::read(&properties, &mut directory))
+            .transpose()?;
         let tls = has_tls
             .then(|| tls::config(&properties, "ssl.", &mut directory))
             .transpose()?;
@@ -154,60 +141,11 @@ impl fmt::Debug for Credentials {
     }
 }
 
-impl Mechanism {
-    pub(crate) const fn name(self) -> &'static str {
-        match self {
-            Self::Plain => "PLAIN",
-            Self::Scram(mechanism) => mechanism.name(),
-        }
-    }
-}
-
 fn unusable(name: &str, cause: &str) -> ClientError {
     ClientError::Config(format!(
         "cannot use the credentials file `{}`: {cause}",
         printable(name)
     ))
-}
-
-fn login(properties: &Properties) -> Result<Login, String> {
-    let name = properties
-        .get("sasl.mechanism")
-        .or(properties.get("sasl.mechanisms"));
-    let mechanism = match name.map(str::to_ascii_uppercase).as_deref() {
-        Some("PLAIN") => Mechanism::Plain,
-        Some("SCRAM-SHA-256") => Mechanism::Scram(ScramMechanism::Sha256),
-        Some("SCRAM-SHA-512") => Mechanism::Scram(ScramMechanism::Sha512),
-        Some(known @ ("GSSAPI" | "OAUTHBEARER" | "AWS_MSK_IAM")) => {
-            return Err(format!(
-                "links do not support {known}. Give the link a SCRAM or PLAIN user, or a client certificate, on the source"
-            ));
-        }
-        _ => {
-            return Err(
-                "sasl.mechanism must be set to PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512".into(),
-            );
-        }
-    };
-
-    let separate = properties
-        .get("sasl.username")
-        .zip(properties.get("sasl.password"));
-    let (user, password) =
-        match (properties.get("sasl.jaas.config"), separate) {
-            (Some(config), _) => jaas::parse(config)?,
-            (None, Some((user, password))) => (user.to_owned(), Secret::new(password)),
-            (None, None) => return Err(
-                "the login is missing. Set sasl.jaas.config, or sasl.username and sasl.password"
-                    .into(),
-            ),
-        };
-
-    Ok(Login {
-        mechanism,
-        user,
-        password,
-    })
 }
 
 fn registry_login(
@@ -223,13 +161,13 @@ fn registry_login(
     if get("basic.auth.credentials.source")
         .is_some_and(|source| source.eq_ignore_ascii_case("SASL_INHERIT"))
     {
-        let login = login.ok_or(
-            "basic.auth.credentials.source is SASL_INHERIT, but the file has no SASL login",
+        let account = login.and_then(Login::account).ok_or(
+            "basic.auth.credentials.source is SASL_INHERIT, but the file has no SASL login with a password",
         )?;
         return Ok(Some(Secret::new(format!(
             "{}:{}",
-            login.user,
-            login.password.expose()
+            account.user,
+            account.password.expose()
         ))));
     }
 

@@ -14,8 +14,23 @@ pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// The most by which a source's quota extends the timeout of the next fetch, or delays a request to its registry.
 pub(crate) const THROTTLE_MAX: Duration = Duration::from_secs(300);
 
-/// The longest SASL session that the client relies on.
+/// The longest lifetime of a SASL session or a token that the client relies on.
 pub(crate) const SESSION_MAX: Duration = Duration::from_secs(24 * 3600);
+
+/// The time for a request to a token server, including the connection.
+pub(crate) const TOKEN_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The largest response of a token server.
+pub(crate) const TOKEN_RESPONSE_BYTES_MAX: usize = 64 << 10;
+
+/// The time for which logins fail without a further request, after a token server has failed.
+pub(crate) const TOKEN_RETRY_PAUSE: Duration = Duration::from_secs(2);
+
+/// The assumed lifetime of a token whose server states none.
+pub(crate) const TOKEN_LIFETIME_DEFAULT: Duration = Duration::from_secs(60);
+
+/// The age at which a token is replaced if the source rejects it. Token servers limit, or bill, the tokens of a client.
+pub(crate) const REJECTED_TOKEN_LIFETIME: Duration = Duration::from_secs(30);
 
 /// The attempts to reach a leader or coordinator within one call.
 pub(crate) const ATTEMPTS_MAX: u32 = 3;

@@ -1,6 +1,6 @@
 //! The syntax of `sasl.jaas.config`: a login module, a flag, and options.
 
-use super::properties::escaped;
+use super::properties::{Properties, escaped};
 use raftline_security::Secret;
 use std::collections::BTreeMap;
 
@@ -21,9 +21,19 @@ pub(super) fn parse(config: &str) -> Result<(String, Secret), &'static str> {
     Ok((user, Secret::new(password)))
 }
 
+/// Returns the options of a file's `sasl.jaas.config`, which may be missing.
+pub(super) fn options_of(properties: &Properties) -> Result<BTreeMap<&str, String>, &'static str> {
+    let Some(config) = properties.get("sasl.jaas.config") else {
+        return Ok(BTreeMap::new());
+    };
+
+    options(config).ok_or(EXPECTED_OPTIONS)
+}
+
 fn options(config: &str) -> Option<BTreeMap<&str, String>> {
     let (_module, rest) = config.split_once(char::is_whitespace)?;
-    let (_flag, mut rest) = rest.trim_start().split_once(char::is_whitespace)?;
+    let after_flag = rest.trim_start().split_once(char::is_whitespace);
+    let mut rest = after_flag.map_or("", |(_flag, rest)| rest);
     let mut options = BTreeMap::new();
 
     while !matches!(rest.trim(), "" | ";") {
@@ -65,3 +75,6 @@ fn ends_word(character: char) -> bool {
 
 const EXPECTED: &str = "sasl.jaas.config must have the form `MODULE required username=\"USER\" password=\"PASSWORD\";`, \
     with straight quotes. If it spans several lines, end each but the last with a backslash";
+
+const EXPECTED_OPTIONS: &str = "sasl.jaas.config must have the form `MODULE required NAME=\"VALUE\" ...;`, with \
+    straight quotes. If it spans several lines, end each but the last with a backslash";

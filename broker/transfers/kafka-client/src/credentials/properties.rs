@@ -34,6 +34,11 @@ impl Properties {
         Ok(Self(values))
     }
 
+    pub(super) fn of<'a>(entries: impl Iterator<Item = (&'a str, &'a str)>) -> Self {
+        let owned = entries.map(|(key, value)| (key.to_owned(), value.to_owned()));
+        Self(owned.collect())
+    }
+
     /// Returns a value that is not empty.
     pub(super) fn get(&self, key: &str) -> Option<&str> {
         self.get_even_empty(key).filter(|value| !value.is_empty())
@@ -42,6 +47,26 @@ impl Properties {
     /// Returns a value without its surrounding spaces, which Kafka removes too.
     pub(super) fn get_even_empty(&self, key: &str) -> Option<&str> {
         self.0.get(key).map(|value| value.trim())
+    }
+
+    /// Returns the value of a setting that has several keys. Fails if two of them have different values.
+    pub(super) fn get_any(&self, keys: &[&str]) -> Result<Option<&str>, String> {
+        let mut found = keys.iter().filter_map(|key| Some((*key, self.get(key)?)));
+        let Some((first, value)) = found.next() else {
+            return Ok(None);
+        };
+
+        match found.find(|(_, other)| *other != value) {
+            Some((second, _)) => Err(format!("{first} and {second} differ. Remove one of them")),
+            None => Ok(Some(value)),
+        }
+    }
+
+    /// Returns every key with its trimmed value, which may be empty.
+    pub(super) fn entries(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.0
+            .iter()
+            .map(|(key, value)| (key.as_str(), value.trim()))
     }
 
     pub(super) fn has_prefix(&self, prefix: &str) -> bool {

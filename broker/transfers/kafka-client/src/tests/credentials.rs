@@ -59,8 +59,9 @@ fn a_file_means_the_same_however_it_is_typed_or_saved() {
         .chain([utf16, latin1])
     {
         let login = load(&bytes).unwrap().login.unwrap();
+        let account = login.account().unwrap();
         assert_eq!(
-            (login.user.as_str(), login.password.expose()),
+            (account.user.as_str(), account.password.expose()),
             ("ann", "hunter; #é"),
             "{}",
             bytes.escape_ascii()

@@ -9,7 +9,8 @@ use raftline_kafka::kafka_protocol::messages::metadata_response::{
     MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
 };
 use raftline_kafka::kafka_protocol::messages::{
-    ApiVersionsResponse, MetadataRequest, MetadataResponse, RequestHeader,
+    ApiVersionsResponse, MetadataRequest, MetadataResponse, RequestHeader, SaslAuthenticateRequest,
+    SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
 };
 use raftline_kafka::kafka_protocol::protocol::{Decodable, Encodable};
 use raftline_kafka::wire::Encoding;
@@ -101,6 +102,30 @@ impl Server {
             }
         });
         server
+    }
+
+    /// Starts a broker that accepts every token, unless it has an `objection`. Also returns the SASL messages.
+    pub(super) async fn with_tokens(
+        objection: &'static str,
+    ) -> (Arc<Self>, Arc<Mutex<Vec<String>>>) {
+        let messages = Arc::new(Mutex::new(Vec::new()));
+
+        let seen = Arc::clone(&messages);
+        let server = Self::start(LATEST, None, move |call| {
+            if call.api == Api::SaslHandshake {
+                let request: SaslHandshakeRequest = call.request();
+                assert_eq!(request.mechanism.as_str(), "OAUTHBEARER");
+                return call.reply(SaslHandshakeResponse::default());
+            }
+
+            let message = call.request::<SaslAuthenticateRequest>().auth_bytes;
+            seen.lock()
+                .push(String::from_utf8(message.to_vec()).unwrap());
+            call.reply(SaslAuthenticateResponse::default().with_auth_bytes(objection.into()))
+        })
+        .await;
+
+        (server, messages)
     }
 
     pub(super) fn address(&self) -> String {

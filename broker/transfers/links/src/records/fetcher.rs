@@ -165,11 +165,12 @@ impl Fetcher {
 
     /// Answers all queries, and fetches once. The connection is kept only if every request on it succeeds.
     async fn round(&mut self) -> Result<(), ClientError> {
+        // After an edit of the credentials file, the old connection would renew its session with the old secrets.
+        let source = self.resources.context.source(&self.resources.link)?;
         let mut connection = match self.connection.take() {
-            Some(connection) => connection,
-            None => {
+            Some(connection) if connection.credentials() == source.credentials() => connection,
+            Some(_) | None => {
                 self.bounds.clear();
-                let source = self.resources.context.source(&self.resources.link)?;
                 source.connect(self.broker).await?
             }
         };
