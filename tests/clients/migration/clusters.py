@@ -21,7 +21,7 @@ SCRAM_MODULE = "org.apache.kafka.common.security.scram.ScramLoginModule"
 
 @functools.cache
 def class_path() -> str:
-    return build([f"kafka_2.13:{VERSION}", f"kafka-streams:{VERSION}"], ["WordCount"])
+    return build([f"kafka_2.13:{VERSION}", f"kafka-streams:{VERSION}"], ["IamLoginHandler", "WordCount"])
 
 
 class Target(Cluster):
