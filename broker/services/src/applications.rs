@@ -24,6 +24,7 @@ use raftline_proto::access::{Operation, Resource};
 use raftline_proto::ids::{GroupId, NodeId};
 use raftline_proto::time::Monotonic;
 use raftline_shard::controller::group_configs::authors::Author;
+use raftline_shard::image::access::UserGroups;
 use raftline_shard::topic_configs::machines::machine_of;
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
@@ -126,10 +127,11 @@ impl Applications {
     pub fn is_allowed(&self, principal: &str, operation: Operation, group: &str) -> bool {
         let author = Author {
             principal,
+            groups: UserGroups::default(),
             address: None,
         };
         self.admission
-            .author_may(author, operation, Resource::topic(group))
+            .author_may(&author, operation, Resource::topic(group))
     }
 
     /// Finds the local replicas that serve no requests, so that requests go to other replicas.

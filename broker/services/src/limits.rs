@@ -355,6 +355,9 @@ pub const TICKET_LIFETIME: Duration = Duration::from_secs(3600);
 /// The maximum cached authorisation decisions. A full cache is cleared.
 pub const DECISIONS_MAX: usize = 100_000;
 
+/// The maximum distinct sets of users' groups in the cached authorisation decisions. A set takes up to 18 KiB.
+pub const DECISION_GROUP_SETS_MAX: usize = 1024;
+
 /// How much unused quota a client can save up for a burst, measured as time at the quota's rate. Half a second's worth
 /// adds at most 5 % to the usage over ten seconds.
 pub const QUOTA_BURST: Duration = Duration::from_millis(500);

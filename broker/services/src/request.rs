@@ -3,6 +3,7 @@
 use raftline_common::clock::Clock;
 use raftline_engine::telemetry::trace::Trace;
 use raftline_proto::time::Monotonic;
+use raftline_shard::image::access::UserGroups;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,6 +14,8 @@ pub struct RequestContext {
     /// The client's identity in Kafka's `TYPE:NAME` form: `User:NAME` or [`ANONYMOUS`] for a client, and `Node:ID` for
     /// a broker with a certificate.
     pub principal: Arc<str>,
+    /// The groups that the client's OAuth token lists. Other logins have none.
+    pub groups: UserGroups,
     /// A name that the client chooses, up to 32,767 bytes.
     pub client_id: Arc<str>,
     /// The client's socket address.
@@ -40,6 +43,7 @@ impl RequestContext {
     pub fn anonymous(listener: Arc<str>, address: Option<SocketAddr>) -> Self {
         Self {
             principal: ANONYMOUS.into(),
+            groups: UserGroups::default(),
             client_id: Arc::default(),
             address,
             listener,

@@ -102,6 +102,7 @@ impl Admin {
         Ok(AclListing {
             acls,
             enforced: reply.enforced,
+            reads_groups: reply.reads_groups,
         })
     }
 
@@ -134,24 +135,54 @@ impl Admin {
         operation: Operation,
         resource: Resource<'_>,
     ) -> Result<AclVerdict, AdminError> {
+        self.test_acl_with_groups(principal, &[], host, operation, resource)
+            .await
+    }
+
+    /// Checks the ACLs like [`Admin::test_acl`], for a user whose OAuth token lists `groups`. Their names have no
+    /// prefix `Group:`.
+    ///
+    /// # Errors
+    /// The client lacks permission to describe the cluster, or the broker does not read groups from tokens.
+    pub async fn test_acl_with_groups(
+        &self,
+        principal: &str,
+        groups: &[String],
+        host: Option<IpAddr>,
+        operation: Operation,
+        resource: Resource<'_>,
+    ) -> Result<AclVerdict, AdminError> {
         let request = &api::TestAclRequest {
             principal: principal.to_owned(),
             host: host.map(|host| host.to_string()).unwrap_or_default(),
             operation: operation.code().into(),
             resource_type: resource.resource_type.code().into(),
             resource_name: resource.name.to_owned(),
+            groups: groups.to_vec(),
         };
         let api::TestAclReply {
             allowed,
             reason,
             acl,
             enforced,
+            reads_groups,
             ..
         } = self
             .request("test ACLs", Recipient::Controller, |mut stub| async move {
                 stub.test_acl(request.clone()).await
             })
             .await?;
+
+        // An older broker has ignored the groups, so its verdict could be wrong.
+        if !groups.is_empty() && !reads_groups {
+            let refusal = Refusal {
+                code: ErrorCode::InvalidRequest,
+                message: "the groups were not tested, because the broker gives no user any. Start the brokers with \
+                          --oauth-groups-claim"
+                    .to_owned(),
+            };
+            return Err(refusal.into());
+        }
 
         Ok(AclVerdict {
             allowed,

@@ -19,6 +19,8 @@ pub struct AclListing {
     pub acls: Vec<Acl>,
     /// Whether the responding broker enforces ACLs.
     pub enforced: bool,
+    /// Whether the responding broker reads users' groups from OAuth tokens, so that `Group:NAME` ACLs can match.
+    pub reads_groups: bool,
 }
 
 /// The result of testing an operation against the ACLs. It is computed even if the broker does not enforce ACLs.

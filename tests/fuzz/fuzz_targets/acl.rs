@@ -5,7 +5,7 @@ use libfuzzer_sys::fuzz_target;
 use raftline_proto::access::{AccessRecord, Acl, Operation, Resource};
 use raftline_proto::metadata::MetadataRecord;
 use raftline_proto::payload::{decode_metadata, encode_metadata};
-use raftline_shard::image::access::{Access, Ruling};
+use raftline_shard::image::access::{Access, Ruling, UserGroups};
 use std::net::IpAddr;
 
 fuzz_target!(|asked: (&str, IpAddr, Vec<(bool, &str, Option<&str>)>)| {
@@ -25,6 +25,7 @@ fuzz_target!(|asked: (&str, IpAddr, Vec<(bool, &str, Option<&str>)>)| {
     }
     let ruling = access.acls.evaluate(
         "User:a",
+        &UserGroups::default(),
         Some(address),
         Operation::Read,
         Resource::topic(name),

@@ -13,6 +13,7 @@ use raftline_services::admission::permissions::AclDecision;
 use raftline_services::broker::Broker;
 use raftline_services::cluster::access::credential;
 use raftline_services::request::RequestContext;
+use raftline_shard::image::access::UserGroups;
 use std::collections::BTreeMap;
 
 pub(crate) async fn list_users(
@@ -96,6 +97,7 @@ pub(crate) async fn list_acls(
     Ok(pb::ListAclsReply {
         acls,
         enforced: broker.security.config.acls == AclMode::Enforce,
+        reads_groups: reads_groups(broker),
         error: None,
     })
 }
@@ -139,6 +141,8 @@ pub(crate) async fn test_acl(
         .then(|| request.host.parse())
         .transpose()
         .map_err(|_| invalid("the host must be an IP address"))?;
+    let groups = UserGroups::new(&request.groups).map_err(invalid)?;
+
     let access = broker
         .cluster
         .confirmed_access(context)
@@ -146,7 +150,7 @@ pub(crate) async fn test_acl(
         .map_err(errors::rejection)?;
     let ground = broker.admission.evaluate_acls(
         &access.acls,
-        (&request.principal, address),
+        (request.principal.as_str(), &groups, address),
         operation,
         Resource {
             resource_type,
@@ -169,8 +173,14 @@ pub(crate) async fn test_acl(
         reason,
         acl,
         enforced: broker.security.config.acls == AclMode::Enforce,
+        reads_groups: reads_groups(broker),
         error: None,
     })
+}
+
+fn reads_groups(broker: &Broker) -> bool {
+    let oauth = broker.security.config.oauth.as_ref();
+    oauth.is_some_and(|oauth| oauth.rules.groups_claim.is_some())
 }
 
 pub(crate) async fn list_quotas(

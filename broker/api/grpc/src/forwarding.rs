@@ -22,6 +22,7 @@ use raftline_proto::released_texts::UNSUPPORTED_INQUIRY;
 use raftline_services::audit::{self, changes};
 use raftline_shard::controller::snapshots;
 use raftline_shard::image::MetadataImage;
+use raftline_shard::image::access::UserGroups;
 use raftline_shard::limits::MOVES_LEVEL;
 use raftline_shard::types::{ControllerCommand, ControllerReply};
 use std::sync::Arc;
@@ -64,8 +65,12 @@ impl Forwarding for ForwardingService {
     ) -> Result<Response<ConsumerGroupReply>, Status> {
         let request = request.into_inner();
         self.check(&request.cluster_name)?;
-        let asked = group_requests::decode_request(request, |principal, address| {
-            self.0.broker.admission.topic_filter(principal, address)
+        let asked = group_requests::decode_request(request, |client, address| {
+            let (groups, principal) = UserGroups::split_from(client);
+            self.0
+                .broker
+                .admission
+                .topic_filter(principal, &groups, address)
         })
         .ok_or_else(|| {
             Status::invalid_argument(

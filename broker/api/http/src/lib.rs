@@ -326,8 +326,7 @@ async fn handle_request(asked: Endpoint, mut request: Request, next: Next) -> Re
     }
 
     if let Some(session) = &session {
-        context.principal = Arc::clone(&session.login.principal);
-        context.expires = session.login.expires;
+        session.login.apply_to(&mut context);
         visitor.trusted.cancel();
         visitor.activity.note_request(&context);
     }

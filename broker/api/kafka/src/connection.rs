@@ -537,6 +537,7 @@ impl ConnectionReader {
         let arrived = self.listener.broker.clock.monotonic();
         let context = RequestContext {
             principal: Arc::clone(&self.session.client.principal),
+            groups: self.session.client.groups.clone(),
             expires: self.session.client.expires,
             client_id: Arc::clone(&self.client_id),
             address: self.address,

@@ -56,10 +56,11 @@ pub(crate) async fn heartbeat(
         rebalance_timeout_ms: request.rebalance_timeout_ms,
         subscribed_topics: request.subscribed_topic_names.map(names),
         subscribed_regex: owned(request.subscribed_topic_regex.as_ref()),
-        topic_filter: listener
-            .broker
-            .admission
-            .topic_filter(&call.context.principal, call.context.ip()),
+        topic_filter: listener.broker.admission.topic_filter(
+            &call.context.principal,
+            &call.context.groups,
+            call.context.ip(),
+        ),
         server_assignor: owned(request.server_assignor.as_ref()),
         owned: request
             .topic_partitions

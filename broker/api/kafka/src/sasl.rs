@@ -269,8 +269,7 @@ impl SaslSession {
                 return Err(LoginError::Refused(why.to_owned()));
             }
 
-            self.client.principal = login.principal;
-            self.client.expires = login.expires;
+            login.apply_to(&mut self.client);
             self.state = SaslState::Serving;
             self.identity.trusted.cancel();
         }

@@ -156,8 +156,7 @@ impl ClientIdentity {
             self.trusted.cancel();
         } else if let Some(header) = header {
             let login = self.log_in(broker, request, header).await?;
-            request.principal = Arc::clone(&login.principal);
-            request.expires = login.expires;
+            login.apply_to(request);
             accepted = Some(login);
         } else if broker.security.config.acls != AclMode::Off && right != RequiredPermission::Public
         {

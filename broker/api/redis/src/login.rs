@@ -12,7 +12,7 @@ use raftline_services::request::RequestContext;
 use std::sync::Arc;
 
 impl Session {
-    /// Logs in with a user name and a password. A single argument is the password of the user `default`, as in Redis.
+    /// Logs in with a user name and a password or token. A single argument implies the user `default`, as in Redis.
     pub async fn authenticate(&mut self, credentials: &[&[u8]]) -> Result<(), Refusal> {
         let (user, password) = match *credentials {
             [password] => (&b"default"[..], password),
@@ -29,10 +29,9 @@ impl Session {
 
         let [user, password] =
             [user, password].map(|text| String::from_utf8_lossy(text).into_owned());
-        let evidence = Ok(Evidence::Password {
-            user,
-            password: Secret::new(password),
-        });
+        let admission = &self.listener.broker.admission;
+        let evidence = admission.password_or_token(user, Secret::new(password));
+        let is_password = matches!(evidence, Evidence::Password { .. });
 
         let request = RequestContext {
             api: "RedisAuth",
@@ -47,12 +46,12 @@ impl Session {
             .mechanisms
             .contains(&Mechanism::Plain);
         let login =
-            self.listener.broker.admission.log_in(&request, evidence).await.map_err(|error| match error {
+            admission.log_in(&request, Ok(evidence)).await.map_err(|error| match error {
                 // Redis's own text already says this.
                 LoginError::WrongPassword => {
                     "WRONGPASS invalid username-password pair or user is disabled.".to_owned()
                 }
-                LoginError::Refused(_) if !has_plain => {
+                LoginError::Refused(_) if is_password && !has_plain => {
                     "WRONGPASS invalid username-password pair or user is disabled. The password was not \
                      checked, because AUTH works only if the broker's --sasl-mechanisms includes PLAIN"
                         .to_owned()
@@ -63,9 +62,7 @@ impl Session {
                 LoginError::Unavailable => format!("TRYAGAIN {error}"),
             })?;
 
-        let context = Arc::make_mut(&mut self.context);
-        context.principal = Arc::clone(&login.principal);
-        context.expires = login.expires;
+        login.apply_to(Arc::make_mut(&mut self.context));
         self.login = Some(login);
         self.update_shares();
         self.identity.trusted.cancel();

@@ -167,6 +167,15 @@ pub const ROW_TIMES_LEVEL: u32 = 17;
 /// The feature level from which a topic that `link reverse` adopts stores the time of its last sync.
 pub const ADOPTION_TIMES_LEVEL: u32 = 17;
 
+/// The feature level from which every broker understands a user's groups, in forwarded requests and stored authors.
+pub const USER_GROUPS_LEVEL: u32 = 17;
+
+/// The most groups of one login. Microsoft Entra lists up to 200.
+pub const USER_GROUPS_MAX: usize = 256;
+
+/// The most bytes in the names of one login's groups together.
+pub const USER_GROUP_NAMES_BYTES_MAX: usize = 16 << 10;
+
 /// The feature level from which the metadata holds the balancer's state and marks its moves.
 pub const BALANCER_LEVEL: u32 = 16;
 

@@ -16,7 +16,11 @@ use raftline_proto::time::Monotonic;
 use raftline_security::aws_lc_rs::hmac;
 use raftline_security::sasl::{Evidence, Mechanism, SaslError};
 use raftline_security::scram::{self, ScramServer};
+use raftline_security::tokens::is_jwt;
 use raftline_security::{Secret, random_bytes};
+use raftline_shard::image::access::UserGroups;
+use raftline_shard::limits::USER_GROUPS_LEVEL;
+use raftline_shard::upgrade_hint::upgrade_hint;
 use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,10 +31,20 @@ use tokio::time::{sleep, timeout};
 #[derive(Clone, Debug)]
 pub struct Login {
     pub principal: Arc<str>,
+    groups: UserGroups,
     /// When the client must authenticate again.
     pub expires: Option<Monotonic>,
     /// The stored credential that the password matched. `None` for a token.
     credential: Option<Arc<UserCredential>>,
+}
+
+impl Login {
+    /// Gives a request this login's user, groups and expiry.
+    pub fn apply_to(&self, request: &mut RequestContext) {
+        request.principal = Arc::clone(&self.principal);
+        request.groups = self.groups.clone();
+        request.expires = self.expires;
+    }
 }
 
 #[derive(Debug)]
@@ -221,6 +235,23 @@ impl Admission {
         })
     }
 
+    /// Interprets the credentials of Redis' `AUTH`, whose password may be an OAuth token. The user `default` stands for
+    /// the user that the token names.
+    pub fn password_or_token(&self, user: String, secret: Secret) -> Evidence {
+        let accepts_tokens = self.check_offered(Mechanism::OAuthBearer).is_ok();
+        if !accepts_tokens || !is_jwt(&secret) {
+            return Evidence::Password {
+                user,
+                password: secret,
+            };
+        }
+
+        Evidence::Token {
+            token: secret,
+            user: Some(user).filter(|user| user != "default"),
+        }
+    }
+
     /// Returns whether the login has not expired and its password has not changed.
     pub fn is_login_valid(&self, login: &Login) -> bool {
         let is_current = |known: &Arc<UserCredential>| {
@@ -233,6 +264,7 @@ impl Admission {
     }
 
     /// Returns a ticket (a signed token that replaces the password in later requests to this process) and its lifetime.
+    /// A login with an OAuth token gets no ticket, so a ticket needs no groups.
     pub fn ticket(&self, login: &Login) -> Option<(Secret, Duration)> {
         Some((
             self.ticket_of(login.credential.as_ref()?, self.clock.monotonic()),
@@ -340,6 +372,8 @@ impl Admission {
             return Err(SaslError::OtherIdentity.into());
         }
 
+        let feature_level = self.view.with_image(|image| image.feature_level);
+        let groups = accept_groups(&verified.groups, feature_level)?;
         let expires = Some(
             self.clock
                 .after(left.min(self.security.config.session_max.unwrap_or(left))),
@@ -347,6 +381,7 @@ impl Admission {
 
         Ok(Login {
             principal: format!("User:{user}").into(),
+            groups,
             expires,
             credential: None,
         })
@@ -431,6 +466,7 @@ impl Admission {
     fn login_by(&self, proved: UserCredential) -> Result<Login, LoginError> {
         let login = Login {
             principal: format!("User:{}", proved.key.0).into(),
+            groups: UserGroups::default(),
             expires: None,
             credential: Some(Arc::new(proved)),
         };
@@ -492,5 +528,43 @@ impl Admission {
                 key,
             })
         })
+    }
+}
+
+/// Accepts all of a token's groups, or rejects the login. A login with only some of them could escape a deny ACL.
+fn accept_groups(names: &[String], feature_level: u32) -> Result<UserGroups, LoginError> {
+    // An older broker would misread the groups in a forwarded request or a stored author.
+    if !names.is_empty() && feature_level < USER_GROUPS_LEVEL {
+        return Err(LoginError::Refused(format!(
+            "the token lists groups, for which {}. Until then, start the brokers without --oauth-groups-claim",
+            upgrade_hint(USER_GROUPS_LEVEL, feature_level)
+        )));
+    }
+
+    UserGroups::new(names).map_err(|why| {
+        LoginError::Refused(format!(
+            "{why}. Configure the token's issuer to list only the groups that ACLs name"
+        ))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn groups_are_refused_while_the_cluster_may_have_older_brokers() {
+        let names = ["eng".to_owned()];
+        let earlier = USER_GROUPS_LEVEL - 1;
+
+        assert!(matches!(
+            accept_groups(&names, earlier),
+            Err(LoginError::Refused(_))
+        ));
+        assert_eq!(accept_groups(&[], earlier), Ok(UserGroups::default()));
+        assert_eq!(
+            accept_groups(&names, USER_GROUPS_LEVEL).ok(),
+            UserGroups::new(&names).ok()
+        );
     }
 }

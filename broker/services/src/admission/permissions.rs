@@ -3,7 +3,7 @@
 use super::subjects::subject_resource;
 use super::{Admission, Denied};
 use crate::audit::Outcome;
-use crate::limits::DECISIONS_MAX;
+use crate::limits::{DECISION_GROUP_SETS_MAX, DECISIONS_MAX};
 use crate::request::{RequestContext, Work};
 use parking_lot::RwLock;
 use raftline_config::security::{AclMode, SecurityConfig};
@@ -12,7 +12,7 @@ use raftline_proto::access::{Acl, Operation, Permission, Resource, ResourceType}
 use raftline_proto::limits::TOPIC_NAME_BYTES_MAX;
 use raftline_shard::controller::group_configs::authors::Author;
 use raftline_shard::controller::internal_topics::AUDIT;
-use raftline_shard::image::access::{Acls, Ruling};
+use raftline_shard::image::access::{Acls, Ruling, UserGroups};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -33,6 +33,9 @@ pub enum RequiredPermission {
     /// The client needs this operation on the schema subject in the path, or on the cluster if the path has no subject.
     OnSubject(Operation),
 }
+
+/// A client as the ACLs see it: its principal, its groups and its address.
+pub type AclClient<'a> = (&'a str, &'a UserGroups, Option<IpAddr>);
 
 /// The reason why an operation is allowed or denied.
 #[derive(Clone, Copy, Debug)]
@@ -63,10 +66,14 @@ struct CachedDecisions {
     acls: Arc<Acls>,
     /// The cached authorisation results, keyed by a hash of the query so that a lookup allocates nothing.
     known: foldhash::HashMap<u64, KnownDecision>,
+    /// One copy of each set of groups in `known`. Otherwise every decision could keep another login's copy allocated.
+    group_sets: foldhash::HashSet<UserGroups>,
 }
 
 struct KnownDecision {
     principal: Arc<str>,
+    /// Two tokens of one user can list different groups.
+    groups: UserGroups,
     address: Option<IpAddr>,
     operation: Operation,
     resource: Option<(ResourceType, Box<str>)>,
@@ -124,6 +131,7 @@ impl Admission {
     pub(crate) fn author<'a>(&self, request: &'a RequestContext) -> Option<Author<'a>> {
         (self.security.config.acls != AclMode::Off).then(|| Author {
             principal: &request.principal,
+            groups: request.groups.clone(),
             address: request.ip(),
         })
     }
@@ -131,11 +139,11 @@ impl Admission {
     /// Returns whether the current ACLs let the broker perform an operation on behalf of a config's author.
     pub(crate) fn author_may(
         &self,
-        author: Author<'_>,
+        author: &Author<'_>,
         operation: Operation,
         resource: Resource<'_>,
     ) -> bool {
-        let client = (author.principal, author.address);
+        let client = (author.principal, &author.groups, author.address);
         self.security.config.acls != AclMode::Enforce
             || self.view.with_image(|image| {
                 self.evaluate_acls(&image.access.acls, client, operation, resource)
@@ -148,9 +156,12 @@ impl Admission {
     }
 
     /// Returns a snapshot of the topics that a client may describe, or `None` if ACLs are not enforced.
+    ///
+    /// The filter's `principal` also holds the groups, so that they reach the coordinator of a forwarded heartbeat.
     pub fn topic_filter(
         &self,
-        principal: &Arc<str>,
+        principal: &str,
+        groups: &UserGroups,
         address: Option<IpAddr>,
     ) -> Option<TopicFilter> {
         if self.security.config.acls != AclMode::Enforce {
@@ -162,16 +173,18 @@ impl Admission {
         let inputs = (
             Arc::as_ptr(&acls),
             principal,
+            groups,
             address.filter(|_| acls.names_hosts()),
         );
         let version = BuildHasherDefault::<DefaultHasher>::default().hash_one(inputs);
         let security = Arc::clone(&self.security);
-        let client = Arc::clone(principal);
+        let own_principal = principal.to_owned();
+        let own_groups = groups.clone();
         let allows = move |topic: &str| {
             evaluate_acls(
                 &security.config,
                 &acls,
-                (&client, address),
+                (own_principal.as_str(), &own_groups, address),
                 Operation::Describe,
                 Resource::topic(topic),
             )
@@ -179,7 +192,7 @@ impl Admission {
         };
 
         Some(TopicFilter {
-            principal: Arc::clone(principal),
+            principal: groups.prepend_to(principal).into(),
             address,
             version,
             allows: Arc::new(allows),
@@ -266,7 +279,7 @@ impl Admission {
     pub fn evaluate_acls<'a>(
         &self,
         acls: &'a Acls,
-        client: (&str, Option<IpAddr>),
+        client: AclClient<'_>,
         operation: Operation,
         resource: Resource<'_>,
     ) -> AclDecision<'a> {
@@ -296,7 +309,7 @@ impl Admission {
             }
 
             let acls = &image.access.acls;
-            let client = (&*request.principal, request.ip());
+            let client = (&*request.principal, &request.groups, request.ip());
             self.decisions
                 .get_or_decide(acls, request, operation, resource, || match resource {
                     Some(resource) => self
@@ -306,7 +319,13 @@ impl Admission {
                     None => {
                         self.evaluate_acls(acls, client, operation, Resource::topic(""))
                             .allows()
-                            || acls.allow_some(client.0, client.1, operation, ResourceType::Topic)
+                            || acls.allow_some(
+                                client.0,
+                                client.1,
+                                client.2,
+                                operation,
+                                ResourceType::Topic,
+                            )
                     }
                 })
         })
@@ -361,7 +380,7 @@ impl Admission {
 fn evaluate_acls<'a>(
     config: &SecurityConfig,
     acls: &'a Acls,
-    (principal, address): (&str, Option<IpAddr>),
+    (principal, groups, address): AclClient<'_>,
     operation: Operation,
     resource: Resource<'_>,
 ) -> AclDecision<'a> {
@@ -373,7 +392,7 @@ fn evaluate_acls<'a>(
         let on_cluster = evaluate_acls(
             config,
             acls,
-            (principal, address),
+            (principal, groups, address),
             Operation::Alter,
             Resource::CLUSTER,
         );
@@ -382,7 +401,7 @@ fn evaluate_acls<'a>(
         }
     }
 
-    match acls.evaluate(principal, address, operation, resource) {
+    match acls.evaluate(principal, groups, address, operation, resource) {
         Ruling::By(acl) => AclDecision::Acl(acl),
         Ruling::NoAcl if config.allows_without_acl && resource != Resource::topic(AUDIT.name) => {
             AclDecision::Uncovered
@@ -411,15 +430,17 @@ impl DecisionCache {
         decide: impl FnOnce() -> bool,
     ) -> bool {
         let principal = &request.principal;
+        let groups = &request.groups;
         let address = request.ip();
         let remembered = self.0.read();
         let hash = remembered
             .known
             .hasher()
-            .hash_one((principal, address, operation, resource));
+            .hash_one((principal, groups, address, operation, resource));
         if Arc::ptr_eq(&remembered.acls, acls)
             && let Some(known) = remembered.known.get(&hash)
             && (&known.principal, known.address, known.operation) == (principal, address, operation)
+            && known.groups == *groups
             && known
                 .resource
                 .as_ref()
@@ -436,16 +457,23 @@ impl DecisionCache {
         let is_allowed = decide();
         if resource.is_none_or(|resource| resource.name.len() <= TOPIC_NAME_BYTES_MAX) {
             let mut remembered = self.0.write();
-            if !Arc::ptr_eq(&remembered.acls, acls) || remembered.known.len() >= DECISIONS_MAX {
+            let is_full = remembered.known.len() >= DECISIONS_MAX
+                || remembered.group_sets.len() >= DECISION_GROUP_SETS_MAX;
+            if !Arc::ptr_eq(&remembered.acls, acls) || is_full {
                 remembered.acls = Arc::clone(acls);
                 remembered.known.clear();
+                remembered.group_sets.clear();
             }
+
+            let groups = remembered.group_sets.get(groups).unwrap_or(groups).clone();
+            remembered.group_sets.insert(groups.clone());
 
             let resource = resource.map(|resource| (resource.resource_type, resource.name.into()));
             remembered.known.insert(
                 hash,
                 KnownDecision {
                     principal: Arc::clone(principal),
+                    groups,
                     address,
                     operation,
                     resource,

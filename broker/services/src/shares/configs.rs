@@ -83,7 +83,7 @@ impl ShareGroups {
             let author = Author::of(&configs, config)?;
             let is_allowed = self
                 .admission
-                .author_may(author, operation, Resource::topic(topic));
+                .author_may(&author, operation, Resource::topic(topic));
             (!is_allowed).then(|| format!(
                     "{}, who last changed {config}, lacks the permission `{operation}` on topic {topic}. Grant \
                      it, or set that config again as a user who has it", author.principal))

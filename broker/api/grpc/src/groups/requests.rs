@@ -223,9 +223,11 @@ pub(crate) async fn consumer_group_heartbeat(
         rebalance_timeout_ms: i32::try_from(request.rebalance_timeout_ms).unwrap_or(i32::MAX),
         subscribed_topics: Some(request.subscribed_topics),
         subscribed_regex: request.subscribed_regex,
-        topic_filter: broker
-            .admission
-            .topic_filter(&context.principal, context.ip()),
+        topic_filter: broker.admission.topic_filter(
+            &context.principal,
+            &context.groups,
+            context.ip(),
+        ),
         server_assignor: Some(request.assignor).filter(|assignor| !assignor.is_empty()),
         owned: Some(decode_assignment(&request.owned)?),
         client_id: request.client_id,

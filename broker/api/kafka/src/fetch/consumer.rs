@@ -10,6 +10,7 @@ use raftline_kafka::fetch::{FetchRequest, ForgottenTopic, Isolation};
 use raftline_proto::ids::Index;
 use raftline_services::partitions::fetch_set::FetchSet;
 use raftline_services::partitions::fetches::FetchLimits;
+use raftline_shard::image::access::UserGroups;
 use raftline_shard::types::FetchError;
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -18,6 +19,7 @@ use std::sync::Arc;
 pub(crate) struct Consumer {
     view: ViewVersion,
     principal: Arc<str>,
+    groups: UserGroups,
     rack: Box<str>,
     isolation: Isolation,
     /// The session id and epoch of an incremental fetch that directly follows the last request.
@@ -59,6 +61,7 @@ impl Consumer {
         Self {
             view: ViewVersion::current(listener),
             principal: Arc::clone(&call.context.principal),
+            groups: call.context.groups.clone(),
             rack: request.rack_id.as_str().into(),
             isolation: request.isolation,
             next_in_session: None,
@@ -83,6 +86,7 @@ impl Consumer {
     ) -> bool {
         self.view == ViewVersion::current(listener)
             && self.principal == call.context.principal
+            && self.groups == call.context.groups
             && *self.rack == *request.rack_id.as_str()
             && self.isolation == request.isolation
     }

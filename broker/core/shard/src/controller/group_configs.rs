@@ -194,10 +194,10 @@ pub(super) fn alter(
 
         if name == AUTHOR && image.feature_level >= AUTHORS_LEVEL {
             at_most_bytes(
-                "length of the user's name and address",
+                "length of the user's name, groups and address",
                 value.len(),
                 TEXT_BYTES_MAX,
-                "Log in as a user with a shorter name",
+                "Log in as a user with a shorter name or fewer groups",
             )?;
             continue;
         }

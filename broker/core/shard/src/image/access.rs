@@ -1,6 +1,9 @@
 //! The cluster's users, ACLs and quotas, and the evaluation of ACLs for a request.
 
 mod pattern_acls;
+mod user_groups;
+
+pub use user_groups::UserGroups;
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -133,6 +136,18 @@ fn put<K: Ord, V>(map: &mut RedBlackTreeMapSync<K, V>, key: K, value: Option<V>)
     }
 }
 
+/// Returns whether an ACL applies to a user's operation, directly or through one of the user's groups.
+fn applies(
+    acl: &Acl,
+    principal: &str,
+    groups: &UserGroups,
+    address: Option<IpAddr>,
+    operation: Operation,
+) -> bool {
+    acl.applies(principal, address, operation)
+        || (acl.applies(&acl.principal, address, operation) && groups.contains(&acl.principal))
+}
+
 impl Acls {
     pub(super) fn contains(&self, acl: &Acl) -> bool {
         self.by_pattern
@@ -152,11 +167,12 @@ impl Acls {
     }
 
     /// Evaluates the ACLs for an operation. A matching DENY wins over any ALLOW, however specific the ALLOW is. Only
-    /// the ACLs that cover the resource and name the client are examined.
+    /// the ACLs that cover the resource and name the client or one of its groups are examined.
     #[must_use]
     pub fn evaluate(
         &self,
         principal: &str,
+        groups: &UserGroups,
         address: Option<IpAddr>,
         operation: Operation,
         resource: Resource<'_>,
@@ -164,8 +180,8 @@ impl Acls {
         let covering = self.covering(resource);
         let applying = covering
             .iter()
-            .flat_map(|acls| acls.naming(principal, address))
-            .filter(|acl| acl.applies(principal, address, operation));
+            .flat_map(|acls| acls.naming(principal, groups, address))
+            .filter(|acl| applies(acl, principal, groups, address, operation));
         match applying.min_by_key(|acl| acl.permission == Permission::Allow) {
             Some(acl) => Ruling::By(acl),
             None if covering.is_empty() => Ruling::NoAcl,
@@ -179,12 +195,14 @@ impl Acls {
     pub fn allow_some(
         &self,
         principal: &str,
+        groups: &UserGroups,
         address: Option<IpAddr>,
         operation: Operation,
         resource_type: ResourceType,
     ) -> bool {
         let allows = |acl: &Acl| {
-            acl.permission == Permission::Allow && acl.applies(principal, address, operation)
+            acl.permission == Permission::Allow
+                && applies(acl, principal, groups, address, operation)
         };
         self.iter()
             .filter(|acl| acl.pattern.resource_type == resource_type && allows(acl))
@@ -197,6 +215,7 @@ impl Acls {
 
                 let ruling = self.evaluate(
                     principal,
+                    groups,
                     address,
                     operation,
                     Resource {

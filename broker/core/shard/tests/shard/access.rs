@@ -15,11 +15,12 @@ use raftline_shard::controller::plan::plan;
 use raftline_shard::controller::situation::Situation;
 use raftline_shard::controller::snapshots::{parts, restored};
 use raftline_shard::image::MetadataImage;
-use raftline_shard::image::access::{Access, Ruling};
+use raftline_shard::image::access::{Access, Ruling, UserGroups};
 use raftline_shard::limits::{ACCESS_LEVEL, TABLE_BINDINGS_LEVEL};
 use raftline_shard::types::ControllerCommand;
 
-/// Parses `PERMISSION USER OPERATION TOPIC HOST`. A topic that ends in `+` is a prefix.
+/// Parses `PERMISSION USER OPERATION TOPIC HOST`. A topic that ends in `+` is a prefix, and a user that starts with `@`
+/// is a group.
 pub(crate) fn acl(line: &str) -> AccessRecord {
     let [permission, user, operation, name, host] =
         line.split(' ').collect::<Vec<_>>().try_into().unwrap();
@@ -31,10 +32,15 @@ pub(crate) fn acl(line: &str) -> AccessRecord {
         permission.parse::<Permission>().unwrap().code(),
     ];
 
+    let principal = match user.strip_prefix('@') {
+        Some(group) => format!("Group:{group}"),
+        None => format!("User:{user}"),
+    };
+
     AccessRecord::AclCreated(
         Acl::from_parts(
             codes.map(i32::from),
-            [name.trim_end_matches('+'), &format!("User:{user}"), host],
+            [name.trim_end_matches('+'), &principal, host],
         )
         .unwrap(),
     )
@@ -46,6 +52,11 @@ fn with(lines: &str) -> Access {
         access.apply(&acl(line));
     }
     access
+}
+
+/// Returns the groups of the user `a`.
+fn groups() -> UserGroups {
+    UserGroups::new(&["eng".into(), "ops".into()]).unwrap()
 }
 
 #[test]
@@ -69,6 +80,21 @@ fn acls_follow_kafkas_semantics() {
         ),
         ("allow a all orders *, deny a all o+ 10.0.0.0/31", ""),
         (
+            "allow @eng read orders *, allow @ops write o+ *",
+            "read write describe",
+        ),
+        ("allow a all orders *, deny @ops all * *", ""),
+        ("allow @eng all orders *, deny a all * *", ""),
+        ("allow @eng all orders *, deny @ops all o+ 10.0.0.0/8", ""),
+        (
+            "allow @eng create orders *, deny @ops all * 10.0.0.2",
+            "create",
+        ),
+        (
+            "allow @a all * *, allow @* all * *, allow @Eng all * *, allow eng all * *",
+            "",
+        ),
+        (
             "allow b all * *, allow a all ord *, allow a all *+ *, allow a all orders2+ *, allow A all * *",
             "",
         ),
@@ -77,6 +103,7 @@ fn acls_follow_kafkas_semantics() {
         let found = ResourceType::Topic.operations().iter().filter(|operation| {
             let ruling = access.acls.evaluate(
                 "User:a",
+                &groups(),
                 "10.0.0.1".parse().ok(),
                 **operation,
                 Resource::topic("orders"),
@@ -104,11 +131,18 @@ fn writing_to_some_topic_is_allowed_unless_denials_cover_every_allowance() {
         ("allow a write tt+ *, deny a all t+ *", false),
         ("allow a write * *, deny a write t+ *", true),
         ("allow a write * *, deny * write * *", false),
+        ("allow @eng write t *", true),
+        ("allow @other write t *", false),
+        ("allow @eng write t *, deny @ops write t *", false),
     ] {
         assert_eq!(
-            with(acls)
-                .acls
-                .allow_some("User:a", None, Operation::Write, ResourceType::Topic),
+            with(acls).acls.allow_some(
+                "User:a",
+                &groups(),
+                None,
+                Operation::Write,
+                ResourceType::Topic
+            ),
             expected,
             "{acls}"
         );
@@ -118,8 +152,9 @@ fn writing_to_some_topic_is_allowed_unless_denials_cover_every_allowance() {
 proptest! {
     #[test]
     fn the_indexed_search_matches_a_linear_scan(
-        acls in prop::collection::vec(([2..4, 3..5, 2..5, 2..4], "[aäö*]{1,3}", "User:[ab*]", any::<bool>()), 0..40),
+        acls in prop::collection::vec(([2..4, 3..5, 2..5, 2..4], "[aäö*]{1,3}", "User:[ab*]|Group:[a-d*]", any::<bool>()), 0..40),
         name in "[aäö*]{0,4}",
+        group_names in prop::collection::vec("[a-e]", 0..5),
     ) {
         let mut access = Access::default();
         for (codes, name, principal, is_deleted) in acls {
@@ -132,8 +167,11 @@ proptest! {
         prop_assert_eq!(access.count(), access.acls.iter().count());
         let covers = |acl: &&Acl| acl.pattern.resource_type == ResourceType::Group && acl.pattern.covers(&name);
         let covering = || access.acls.iter().filter(covers);
-        let applying = covering().filter(|acl| acl.applies("User:a", None, Operation::Read));
-        let found = match access.acls.evaluate("User:a", None, Operation::Read, Resource::group(&name)) {
+        let mut principals = vec!["User:a".to_owned()];
+        principals.extend(group_names.iter().map(|name| format!("Group:{name}")));
+        let applying = covering().filter(|acl| principals.iter().any(|it| acl.applies(it, None, Operation::Read)));
+        let groups = UserGroups::new(&group_names).unwrap();
+        let found = match access.acls.evaluate("User:a", &groups, None, Operation::Read, Resource::group(&name)) {
             Ruling::By(acl) => (true, Some(acl.permission)),
             Ruling::NoneApplies => (true, None),
             Ruling::NoAcl => (false, None),

@@ -2,7 +2,7 @@
 
 use crate::common::create;
 use crate::kafka::client::{Connection, SingleBroker, name, text};
-use crate::kafka::secure::SecuredBroker;
+use crate::kafka::secure::{READS_GROUPS, SecuredBroker};
 use expect_test::expect;
 use kafka_protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
 use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
@@ -343,5 +343,33 @@ async fn regex_subscription_follows_permission_changes() {
     member.owns(&[("t", 1), ("t2", 1)]).await;
     secured.grant(Permission::Deny, "ann", "all topic:t").await;
     member.owns(&[("t2", 1)]).await;
+    secured.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn regex_subscription_follows_the_groups_of_the_latest_token() {
+    let secured = SecuredBroker::start(READS_GROUPS).await;
+    secured.create("t2").await;
+    secured
+        .grant(
+            Permission::Allow,
+            "Group:eng",
+            "read group:g, read topic:t, read topic:t2",
+        )
+        .await;
+    secured
+        .grant(Permission::Deny, "Group:guests", "all topic:t")
+        .await;
+
+    let connection = secured.connect_with(&secured.member("ann", &["eng"])).await;
+    let mut member = Member::over(connection, "g").await;
+    member.heartbeat(&member.joining(&[], Some("t.*"))).await;
+    member.owns(&[("t", 1), ("t2", 1)]).await;
+
+    let as_guest = secured.member("ann", &["eng", "guests"]);
+    let renewed = member.connection.log_in_with_token(&as_guest).await;
+    assert_eq!(renewed.error_code, 0);
+    member.owns(&[("t2", 1)]).await;
+
     secured.stop().await;
 }

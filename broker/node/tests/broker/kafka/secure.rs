@@ -9,6 +9,7 @@ mod permissions;
 mod quotas;
 mod tables;
 mod tls;
+mod user_groups;
 
 use crate::common::{RunningBroker, configured};
 use crate::kafka::client::{Connection, text};
@@ -29,6 +30,9 @@ use raftline_wait::eventually_async;
 use serde_json::json;
 use std::path::{Path, PathBuf};
 use tokio::net::TcpStream;
+
+/// The flag with which a broker reads the groups of [`SecuredBroker::member`].
+pub const READS_GROUPS: &str = "--oauth-groups-claim=realm.groups";
 
 /// A broker that enforces ACLs for everyone except `root`. gRPC, HTTP and the Kafka listener `sasl` require a login.
 /// The other Kafka listeners are `open`, `tls`, `mtls` and `optional`.
@@ -81,6 +85,12 @@ impl SecuredBroker {
         bearer(&self.issuer, user, 3600.0)
     }
 
+    /// Returns an `Authorization` header value for a member of `groups`.
+    pub fn member(&self, user: &str, groups: &[&str]) -> String {
+        let claims = json!({"iss": "i", "aud": "a", "sub": user, "exp": 99_999_999_999_u64, "realm": {"groups": groups}});
+        format!("Bearer {}", self.issuer.sign(&claims.to_string()))
+    }
+
     pub fn request_as<T>(&self, user: &str, message: T) -> tonic::Request<T> {
         with_header(&self.bearer(user), message)
     }
@@ -90,14 +100,12 @@ impl SecuredBroker {
     }
 
     pub async fn connect(&self, user: &str) -> Connection {
+        self.connect_with(&self.bearer(user)).await
+    }
+
+    pub async fn connect_with(&self, bearer: &str) -> Connection {
         let mut connection = Connection::open(&self.kafka("sasl")).await;
-        assert_eq!(
-            connection
-                .log_in_with_token(&self.bearer(user))
-                .await
-                .error_code,
-            0
-        );
+        assert_eq!(connection.log_in_with_token(bearer).await.error_code, 0);
         connection
     }
 
@@ -185,8 +193,14 @@ impl SecuredBroker {
         );
     }
 
-    /// Creates ACLs for `user`. `rights` has the form `read topic:t, alter cluster`.
+    /// Creates ACLs for a user's name or for `Group:NAME`. `rights` has the form `read topic:t, alter cluster`.
     pub async fn grant(&self, permission: Permission, user: &str, rights: &str) {
+        let principal = if user.starts_with("Group:") {
+            user.to_owned()
+        } else {
+            format!("User:{user}")
+        };
+
         let create = rights.split_terminator(", ").map(|right| {
             let (operation, resource) = right.split_once(' ').unwrap();
             let (resource_type, name) =
@@ -199,11 +213,7 @@ impl SecuredBroker {
             ];
 
             api::Acl::from(
-                &Acl::from_parts(
-                    codes.map(i32::from),
-                    [name, &format!("User:{user}"), "127.0.0.0/31"],
-                )
-                .unwrap(),
+                &Acl::from_parts(codes.map(i32::from), [name, &principal, "127.0.0.0/31"]).unwrap(),
             )
         });
 

@@ -3,6 +3,7 @@
 
 use crate::common::batch;
 use crate::kafka::client::{Connection, SingleBroker, name, text};
+use crate::kafka::secure::{READS_GROUPS, SecuredBroker};
 use expect_test::expect;
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use kafka_protocol::messages::incremental_alter_configs_request::{
@@ -10,6 +11,7 @@ use kafka_protocol::messages::incremental_alter_configs_request::{
 };
 use kafka_protocol::messages::*;
 use raftline_kafka::uuid::Uuid;
+use raftline_proto::access::Permission::{Allow, Deny};
 use raftline_proto::batch::{BatchView, Builder, Codec, Header, next};
 use raftline_proto::time::Timestamp;
 use raftline_wait::eventually_async;
@@ -29,7 +31,10 @@ struct Consumer {
 
 impl Consumer {
     async fn join(broker: &SingleBroker, member: &'static str, topic: &str) -> Self {
-        let mut connection = broker.connect().await;
+        Self::join_over(broker.connect().await, member, topic).await
+    }
+
+    async fn join_over(mut connection: Connection, member: &'static str, topic: &str) -> Self {
         let joined = connection.ask(1, &heartbeat(member, 0, topic)).await;
         assert_eq!(
             (joined.error_code, joined.heartbeat_interval_ms),
@@ -487,4 +492,65 @@ async fn a_consumer_group_follows_its_own_configs() {
     );
 
     broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn dead_letters_follow_the_acls_of_their_authors_groups() {
+    let secured = SecuredBroker::start(READS_GROUPS).await;
+    let topic = raftline_proto::api::CreateTopicRequest {
+        name: "dlq.t".into(),
+        partitions: 1,
+        configs: [("errors.deadletterqueue.group.enable".into(), "true".into())].into(),
+        ..<_>::default()
+    };
+    let created = secured
+        .grpc()
+        .create_topic(secured.request_as("root", topic))
+        .await;
+    assert_eq!(created.unwrap().into_inner().error, None);
+    secured
+        .grant(Allow, "Group:eng", "all group:workers, all topic:*")
+        .await;
+
+    let configs = [
+        ("errors.deadletterqueue.topic.name", "dlq.t"),
+        ("errors.deadletterqueue.copy.record.enable", "true"),
+        ("share.auto.offset.reset", "earliest"),
+    ];
+    let configure_as = async |groups: &[&str]| {
+        let mut author = secured.connect_with(&secured.member("ann", groups)).await;
+        configure(&mut author, &configs).await
+    };
+
+    // An author is stored with all its groups or not at all.
+    let long_name = "g".repeat(1024);
+    assert!(configure_as(&["eng", long_name.as_str()]).await.is_some());
+    assert_eq!(configure_as(&["eng", "guests"]).await, None);
+
+    let mut root = secured.connect("root").await;
+    let mut consumer = Consumer::join_over(secured.connect("root").await, "first", "t").await;
+    let mut is_copied = async |offset: i64| {
+        eventually_async("the record", async || {
+            root.produce(9, "t", 0, batch(0, &["secret"]))
+                .await
+                .error_code
+                == 0
+        })
+        .await;
+        assert_eq!(consumer.fetch().await, [(offset, offset, 1)]);
+        assert_eq!(consumer.acknowledge(offset, offset, &[REJECT]).await, 0);
+
+        let letter = eventually_async("the dead letter", async || {
+            let fetched = root.fetch(11, "dlq.t", 0, offset).await;
+            fetched.records.filter(|records| !records.is_empty())
+        })
+        .await;
+        letter.windows(6).any(|part| part == b"secret")
+    };
+
+    assert!(is_copied(0).await);
+    secured.grant(Deny, "Group:guests", "read topic:t").await;
+    assert!(!is_copied(1).await);
+
+    secured.stop().await;
 }

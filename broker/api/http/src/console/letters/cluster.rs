@@ -24,6 +24,7 @@ use raftline_services::batches::{BatchRefusal, OVER_BUDGET, SCHEMAS_UNDECIDED};
 use raftline_services::inquiry::Inquiry;
 use raftline_services::partitions::Writable;
 use raftline_services::transactions::{NoCoordinator, Reach};
+use raftline_shard::image::access::UserGroups;
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::net::IpAddr;
@@ -203,12 +204,14 @@ impl Cluster for ViewerCluster {
 
     async fn allows(
         &self,
-        client: (&str, Option<IpAddr>),
+        (principal, address): (&str, Option<IpAddr>),
         operation: Operation,
         topic: &str,
     ) -> Result<bool, HttpError> {
         let admission = &self.logs.viewer.broker.admission;
         let acls = &self.logs.image.access.acls;
+        let client = (principal, &UserGroups::default(), address);
+
         Ok(admission
             .evaluate_acls(acls, client, operation, Resource::topic(topic))
             .allows())

@@ -2,15 +2,17 @@
 //! permissions. The author of config `NAME` is stored among the group's configs as `NAME.author`, which no API shows.
 
 use super::{AGE_MAX, COPY_RECORD, DEAD_LETTER_TOPIC, DELIVERY_LIMIT, LOCK_DURATION};
+use crate::image::access::UserGroups;
 use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
 use core::net::IpAddr;
 
-/// The user who last changed a config, and the address from which they did.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// The user who last changed a config, with the groups and the address that they had then.
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Author<'a> {
     pub principal: &'a str,
+    pub groups: UserGroups,
     pub address: Option<IpAddr>,
 }
 
@@ -18,20 +20,25 @@ impl<'a> Author<'a> {
     /// Returns `None` if the config was never changed, or while ACLs were off, or below [`AUTHORS_LEVEL`].
     #[must_use]
     pub fn of(configs: &'a BTreeMap<String, String>, name: &str) -> Option<Self> {
-        let (address, principal) = configs.get(&author_key(name))?.split_once(' ')?;
+        let (groups, rest) = UserGroups::split_from(configs.get(&author_key(name))?);
+        let (address, principal) = rest.split_once(' ')?;
+
         Some(Self {
             principal,
+            groups,
             address: address.parse().ok(),
         })
     }
 
     /// Returns the value of [`AUTHOR`].
     #[must_use]
-    pub fn encode(self) -> String {
-        match self.address {
+    pub fn encode(&self) -> String {
+        let user = match self.address {
             Some(address) => format!("{address} {}", self.principal),
             None => format!("- {}", self.principal),
-        }
+        };
+
+        self.groups.prepend_to(&user)
     }
 }
 

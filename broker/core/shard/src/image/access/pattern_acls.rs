@@ -1,6 +1,6 @@
 //! The ACLs of one resource pattern, indexed by client. A pattern such as `*` can have thousands.
 
-use super::put;
+use super::{UserGroups, put};
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::net::IpAddr;
@@ -81,23 +81,54 @@ impl PatternAcls {
 
     /// Returns, in ascending order, a superset of the ACLs that apply to this client.
     ///
-    /// The cost is two tree searches for each subnet size in use, however many ACLs name other clients.
-    pub(super) fn naming(&self, principal: &str, address: Option<IpAddr>) -> Vec<&Acl> {
+    /// The cost is two tree searches for each of its principals and each subnet size in use, however many ACLs name
+    /// other clients.
+    pub(super) fn naming(
+        &self,
+        principal: &str,
+        groups: &UserGroups,
+        address: Option<IpAddr>,
+    ) -> Vec<&Acl> {
         let mut found = Vec::new();
         for name in [principal, EVERYBODY] {
-            let mut key = (String::from(name), Subnet::around(None, 0));
-            while let Some(((next, Subnet { host_bits, .. }), _)) =
-                self.by_client.range(key.clone()..).next()
-                && next == name
-            {
-                key.1 = Subnet::around(address, *host_bits);
-                found.extend(self.by_client.get(&key).into_iter().flatten());
-                key.1 = Subnet::around(None, host_bits + 1);
+            self.collect_named(name, address, &mut found);
+        }
+
+        // Most of a user's groups have no ACL here. The groups are sorted too, so one search can rule out many.
+        let mut next_named = "";
+        for group in groups.principals() {
+            if group < next_named {
+                continue;
+            }
+
+            match self.collect_named(group, address, &mut found) {
+                Some(next) => next_named = next,
+                None => break,
             }
         }
 
         found.sort_unstable();
         found
+    }
+
+    /// Adds one principal's ACLs for an address to `found`. Returns the next higher principal that has ACLs.
+    fn collect_named<'a>(
+        &'a self,
+        name: &str,
+        address: Option<IpAddr>,
+        found: &mut Vec<&'a Acl>,
+    ) -> Option<&'a str> {
+        let mut key = (String::from(name), Subnet::around(None, 0));
+        loop {
+            let ((next, subnet), _) = self.by_client.range(key.clone()..).next()?;
+            if next != name {
+                return Some(next.as_str());
+            }
+
+            key.1 = Subnet::around(address, subnet.host_bits);
+            found.extend(self.by_client.get(&key).into_iter().flatten());
+            key.1 = Subnet::around(None, subnet.host_bits + 1);
+        }
     }
 }
 
@@ -138,7 +169,10 @@ mod tests {
                 .filter(|acl| acl.applies(principal, address, Operation::Read))
                 .collect();
             assert_eq!(applying.len(), count, "{principal} at {address:?}");
-            assert_eq!(acls.naming(principal, address), applying);
+            assert_eq!(
+                acls.naming(principal, &UserGroups::default(), address),
+                applying
+            );
         }
 
         for acl in acls.clone().iter() {

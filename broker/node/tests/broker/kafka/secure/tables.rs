@@ -99,21 +99,26 @@ async fn watch(
     stream
 }
 
-/// A Redis connection of `ann`.
-struct RedisConnection(BufReader<TcpStream>);
+/// A connection to the Redis listener.
+pub(super) struct RedisConnection(BufReader<TcpStream>);
 
 impl RedisConnection {
-    async fn open(secured: &SecuredBroker) -> Self {
+    pub(super) async fn anonymous(secured: &SecuredBroker) -> Self {
         let address = std::fs::read_to_string(secured.path("data/redis.addr")).unwrap();
-        let mut connection = Self(BufReader::new(
+        Self(BufReader::new(
             TcpStream::connect(address.trim()).await.unwrap(),
-        ));
+        ))
+    }
+
+    /// Connects, and logs in as `ann`.
+    async fn open(secured: &SecuredBroker) -> Self {
+        let mut connection = Self::anonymous(secured).await;
         assert_eq!(connection.ask(&["AUTH", "ann", "pencil"]).await, "+OK");
         connection
     }
 
     /// Sends a command, and returns the first line of its reply.
-    async fn ask(&mut self, command: &[&str]) -> String {
+    pub(super) async fn ask(&mut self, command: &[&str]) -> String {
         self.0.write_all(&encode_command(command)).await.unwrap();
         self.line().await
     }
