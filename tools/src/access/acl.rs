@@ -4,6 +4,7 @@ use crate::support::failure::{Code, failure, require};
 use crate::support::global_options::GlobalOptions;
 use crate::support::output::table;
 use clap::{Args, Subcommand};
+use raftline_client::descriptions::AclListing;
 use raftline_proto::access::Resource;
 use raftline_proto::access::{
     Acl, AclFilter, CLUSTER_NAME, Hosts, Operation, PatternFilter, PatternType, Permission,
@@ -22,7 +23,7 @@ pub enum AclCommand {
     /// List ACLs, optionally for one user or resource.
     #[command(visible_alias = "ls")]
     List {
-        /// Show only the ACLs of this user.
+        /// Show only the ACLs of this user, or of Group:NAME.
         #[arg(long, value_parser = principal)]
         user: Option<String>,
         /// TYPE:NAME or cluster. Matching prefix and wildcard ACLs are listed too.
@@ -44,6 +45,9 @@ pub enum AclCommand {
         /// The client's IP address [default: consider only ACLs that apply to every host].
         #[arg(long)]
         host: Option<IpAddr>,
+        /// A group that the user's OAuth token lists (not a consumer group). Repeat it for each group.
+        #[arg(long = "group", value_name = "NAME")]
+        groups: Vec<String>,
     },
 }
 
@@ -52,7 +56,7 @@ type NamedResource = (ResourceType, String);
 /// Arguments that describe one ACL per combination of operation, resource and host.
 #[derive(Debug, Args)]
 pub struct AclArgs {
-    /// NAME or User:NAME; '*' matches all users.
+    /// NAME, User:NAME or Group:NAME; '*' matches all users.
     #[arg(value_parser = principal)]
     user: String,
     /// Comma-separated list of: all, read, write, create, delete, alter, describe, describe-configs, alter-configs,
@@ -90,10 +94,10 @@ pub async fn run(common: &GlobalOptions, command: AclCommand) -> anyhow::Result<
         );
     }
 
-    let mut acls = listed.acls;
+    let mut acls = listed.acls.clone();
     match command {
         AclCommand::Create(args) => {
-            check_user(&args.user)?;
+            check_principal(&args.user, &listed)?;
             acls = args.acls()?;
             acls.iter().try_for_each(check_wildcard)?;
             admin.alter_acls(&acls, &[]).await?;
@@ -125,11 +129,18 @@ pub async fn run(common: &GlobalOptions, command: AclCommand) -> anyhow::Result<
             operation,
             resource: (resource_type, resource_name),
             host,
+            groups,
         } => {
-            check_user(&user)?;
+            check_principal(&user, &listed)?;
+            let groups: Vec<String> = groups
+                .iter()
+                .map(|name| name.strip_prefix("Group:").unwrap_or(name).to_owned())
+                .collect();
+
             let found = admin
-                .test_acl(
+                .test_acl_with_groups(
                     &user,
+                    &groups,
                     host,
                     operation,
                     Resource {
@@ -213,13 +224,29 @@ fn check_wildcard(Acl { pattern, .. }: &Acl) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Rejects a principal of another type, such as `Group:eng`. No client has one, so its ACLs would have no effect.
-fn check_user(principal: &str) -> anyhow::Result<()> {
+/// Rejects a principal that no client of this cluster can have, because its ACLs would have no effect.
+fn check_principal(principal: &str, listed: &AclListing) -> anyhow::Result<()> {
+    check_principal_type(principal)?;
     require!(
-        principal.starts_with("User:"),
+        listed.reads_groups || !principal.starts_with("Group:"),
         Code::InvalidArgument,
-        "`{principal}` would match no client, because Raftline has no groups or roles of users. Name each user \
-         as NAME or User:NAME. If this is a user's name, write User:{principal}"
+        "`{principal}` would match no client, because the brokers do not read groups from OAuth tokens. Start \
+         them with --oauth-groups-claim"
+    );
+    Ok(())
+}
+
+fn check_principal_type(principal: &str) -> anyhow::Result<()> {
+    require!(
+        principal != "Group:*",
+        Code::InvalidArgument,
+        "`Group:*` would match only a group that is named *. To match all users, use * alone"
+    );
+    require!(
+        principal.starts_with("User:") || principal.starts_with("Group:"),
+        Code::InvalidArgument,
+        "`{principal}` would match no client. Write NAME or User:NAME for a user, and Group:NAME for a group or \
+         role from OAuth tokens. If this is a user's name, write User:{principal}"
     );
     Ok(())
 }
@@ -298,22 +325,23 @@ mod tests {
 
     #[test]
     fn another_type_of_principal_never_becomes_a_user() {
-        for text in ["Group:eng", "group:eng", "Role:admin", "user:ann"] {
+        for text in ["Group:*", "group:eng", "Role:admin", "user:ann"] {
             assert_eq!(principal(text).unwrap(), text);
-            assert!(check_user(text).is_err(), "{text}");
+            assert!(check_principal_type(text).is_err(), "{text}");
         }
     }
 
     #[test]
-    fn a_user_name_may_contain_colons() {
+    fn a_name_may_contain_colons() {
         for (text, expected) in [
             ("ann", "User:ann"),
             ("group", "User:group"),
+            ("Group:eng:on-call", "Group:eng:on-call"),
             ("User:Group:eng", "User:Group:eng"),
             ("system:serviceaccount:a", "User:system:serviceaccount:a"),
         ] {
             assert_eq!(principal(text).unwrap(), expected);
-            assert!(check_user(expected).is_ok(), "{text}");
+            assert!(check_principal_type(expected).is_ok(), "{text}");
         }
     }
 }

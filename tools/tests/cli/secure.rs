@@ -1,12 +1,13 @@
 //! Tests security from an operator's view: enabling it in a cluster under load, and the commands that manage it.
 
 use crate::common::three::ThreeBrokers;
-use crate::common::{cli_command, error_message, eventually_contains, line_with};
+use crate::common::{Broker, cli_command, error_message, eventually_contains, line_with};
 use crate::wording::{assert_wording, masked};
 use raftline_client::{
     Client, ClientConfig, Credentials, ProducerConfig, Record, Secret, TlsConfig,
 };
 use raftline_proto::access::ScramMechanism;
+use raftline_security::dev::TokenIssuer;
 use raftline_tests::event;
 use raftline_wait::eventually;
 use rustix::process::Signal;
@@ -407,6 +408,11 @@ fn check_security_commands(cluster: &SecuredCluster) -> String {
             "acl create Group:eng read topic:t",
             Prints("would match no client"),
         ),
+        (
+            ADMIN,
+            "acl test bob read topic:t --group eng",
+            Prints("--oauth-groups-claim"),
+        ),
         (ADMIN, "acl test bob describe topic:t", Snapshot),
         (ADMIN, "acl test bob read topic:t --host 10.1.1.1", Snapshot),
         (
@@ -472,6 +478,40 @@ fn check_security_commands(cluster: &SecuredCluster) -> String {
     });
 
     said.concat()
+}
+
+#[test]
+fn acls_of_groups_are_created_tested_listed_and_deleted() {
+    let jwks = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&jwks, TokenIssuer::new("k").jwks()).unwrap();
+    let broker = Broker::start_with(&[
+        &format!("--oauth-jwks={}", jwks.path().display()),
+        "--oauth-issuer=i",
+        "--oauth-audience=a",
+        "--oauth-groups-claim=groups",
+    ]);
+    broker.line("acl create Group:eng read topic:t");
+    broker.line("acl create Group:CN=guests,O=x all topic:* --deny");
+
+    for (client, status, deciding) in [
+        ("ann", 10, None),
+        ("ann --group eng", 0, Some("Group:eng")),
+        ("ann --group Group:eng", 0, Some("Group:eng")),
+        ("Group:eng", 0, Some("Group:eng")),
+        (
+            "ann --group eng --group CN=guests,O=x",
+            10,
+            Some("Group:CN=guests,O=x"),
+        ),
+    ] {
+        let verdict = broker.line_exiting(&format!("acl test {client} read topic:t"), status);
+        assert_eq!(verdict["acl"]["principal"].as_str(), deciding, "{client}");
+    }
+
+    let listed = broker.line("acl list --user Group:eng");
+    assert_eq!(listed.as_array().unwrap().len(), 1);
+    assert_eq!(broker.line("acl delete Group:eng read topic:t"), listed);
+    broker.line_exiting("acl test ann read topic:t --group eng", 10);
 }
 
 #[test]
