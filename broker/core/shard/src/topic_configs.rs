@@ -14,6 +14,7 @@ pub mod capped;
 pub mod defaults;
 pub mod links;
 pub mod machines;
+pub mod notifications;
 pub mod regions;
 pub mod table;
 pub mod tables;
@@ -254,6 +255,7 @@ pub fn check_config_level(
         links::READ_ONLY if value.trim().eq_ignore_ascii_case("true") => LINKS_LEVEL,
         _ if defaults::fallback_of(name).is_some() => FALLBACKS_LEVEL,
         _ if tiers::needs_level(name, value) => TIERING_LEVEL,
+        _ if notifications::needs_level(name, value) => notifications::NOTIFICATIONS_LEVEL,
         _ if of_schemas.iter().any(|key| key.name == name) => SCHEMAS_LEVEL,
         _ => 0,
     };

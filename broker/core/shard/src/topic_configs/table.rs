@@ -285,6 +285,15 @@ pub(super) const RAFTLINE_TABLE_REDIS_FAILOVER: ConfigKey = key(
      closed connection as with Redis. Other topics ignore it.",
 );
 
+pub(super) const RAFTLINE_TABLE_REDIS_NOTIFICATIONS: ConfigKey = key(
+    "raftline.table.redis.notifications",
+    Text,
+    Value(""),
+    Free("letters such as Egx or KEA"),
+    "The keyspace notifications that a Redis table publishes, as in Redis' notify-keyspace-events. A \
+     sharded table has none. Other topics ignore it.",
+);
+
 pub(super) const RAFTLINE_TABLE_REGION_BYTES: ConfigKey = key(
     "raftline.table.region.bytes",
     Long,
@@ -447,7 +456,7 @@ pub(super) const REMOTE_STORAGE_ENABLE: ConfigKey = key(
 );
 
 /// All topic configs, sorted by name.
-pub const CONFIG_KEYS: [ConfigKey; 53] = [
+pub const CONFIG_KEYS: [ConfigKey; 54] = [
     CLEANUP_POLICY,
     key(
         "compression.gzip.level",
@@ -579,6 +588,7 @@ pub const CONFIG_KEYS: [ConfigKey; 53] = [
     RAFTLINE_TABLE,
     RAFTLINE_TABLE_QUOTA_BYTES,
     RAFTLINE_TABLE_REDIS_FAILOVER,
+    RAFTLINE_TABLE_REDIS_NOTIFICATIONS,
     RAFTLINE_TABLE_REGION_BYTES,
     RAFTLINE_TABLE_REGIONS,
     RAFTLINE_VALIDATE_COMPRESSED,

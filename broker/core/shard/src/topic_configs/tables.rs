@@ -7,7 +7,7 @@ use super::table::{
     RAFTLINE_TABLE_QUOTA_BYTES, RAFTLINE_TABLE_REDIS_FAILOVER, RAFTLINE_TABLE_REGION_BYTES,
     RAFTLINE_TABLE_REGIONS,
 };
-use super::{ConfigKey, invalid};
+use super::{ConfigKey, invalid, notifications};
 use crate::limits::{REDIS_LEVEL, REGIONS_MAX, TABLES_LEVEL};
 use crate::types::{ConfigFault, ControllerError};
 use crate::upgrade_hint::upgrade_hint;
@@ -159,9 +159,12 @@ pub(crate) fn completed(
 /// Checks that a topic's configs may change from `before` to `after`.
 ///
 /// # Errors
-/// Fails if the topic would become a table or stop being one, or a table would lose a required config.
+/// Fails if the topic would become a table or stop being one, a table would lose a required config, or the selected
+/// keyspace notifications cannot be sent.
 pub(crate) fn check_altered(before: &Configs, after: &Configs) -> Result<(), ControllerError> {
     check_regions_unchanged(before, after)?;
+    notifications::check(after)?;
+
     if TableKind::of(before) != TableKind::of(after) {
         let why = "this config cannot be changed after a topic is created. Create a new topic or table \
             instead";
