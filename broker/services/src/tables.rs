@@ -3,7 +3,8 @@
 //!
 //! `replicas` delivers requests. [`reservations`] and [`shared_responses`] bound the memory of their answers.
 //! [`pipeline`], `keyspace` and `splits` add what Redis tables and their regions need. [`feeds`] and [`mailbox`]
-//! serve their blocked clients and subscribers. [`users`] and `time_ledger` give each of their users a share.
+//! serve their blocked clients and subscribers, and [`tracking`] the clients that cache values. [`users`] and
+//! `time_ledger` give each of their users a share.
 
 pub mod feeds;
 mod keyspace;
@@ -17,6 +18,7 @@ pub mod reservations;
 pub mod shared_responses;
 mod splits;
 mod time_ledger;
+pub mod tracking;
 pub mod users;
 
 pub use linked::LinkedTableError;
@@ -46,6 +48,7 @@ use raftline_tables::tables::{MemoryBudget, Operation, Outcome, Table};
 use replicas::{TableMachine, TableReplicas};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
 use time_ledger::TimeLedger;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
@@ -118,6 +121,7 @@ impl Tables {
         let for_redis = Arc::clone(&memory);
         let ledger = Arc::new(TimeLedger::new(node.clock));
         let time_shares: Arc<dyn TimeShares> = Arc::<TimeLedger>::clone(&ledger);
+        let tracked_bytes = Arc::new(AtomicUsize::new(0));
 
         let etcd = replicas(
             (node, registry, router),
@@ -139,7 +143,8 @@ impl Tables {
             |topic| TableKind::of(&topic.configs).is_some_and(TableKind::is_redis),
             Box::new(move |_, _, partition| {
                 let region = Region::new(partition, Arc::clone(&for_redis))
-                    .with_time_shares(Arc::clone(&time_shares));
+                    .with_time_shares(Arc::clone(&time_shares))
+                    .with_tracked_bytes(Arc::clone(&tracked_bytes));
                 #[cfg(feature = "lua")]
                 let region = region.with_engine(Box::<raftline_lua::LuaEngine>::default());
                 region

@@ -18,6 +18,8 @@ mod locks;
 pub mod redis;
 mod redis_limits;
 mod redis_monitoring;
+mod redis_notifications;
+mod redis_tracking;
 mod redis_workers;
 mod transfer;
 

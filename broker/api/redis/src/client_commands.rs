@@ -63,8 +63,13 @@ impl Session {
             ("info", []) => out.verbatim(&self.client_line(&self.entry)),
             ("list", options) => out.verbatim(&self.list_clients(options)?),
             // A local command runs when it is queued, so `DISCARD` could not undo these.
-            ("kill" | "unblock", _) if self.transaction.is_open() => {
+            ("caching" | "kill" | "tracking" | "unblock", _) if self.transaction.is_open() => {
                 return Err("ERR Command not allowed inside a transaction".into());
+            }
+            ("caching", [choice]) => self.set_caching(choice).map(|()| out.ok())?,
+            ("tracking", [switch, options @ ..]) => {
+                self.set_tracking(switch, options)?;
+                out.ok();
             }
             ("kill", [address]) => match self.kill(&[ClientFilter::Address(address)])? {
                 0 => return Err("ERR No such client".into()),
@@ -244,4 +249,4 @@ fn flags(status: &ClientStatus) -> String {
     if flags.is_empty() { "N".into() } else { flags }
 }
 
-const SYNTAX: &str = "ERR syntax error";
+pub(crate) const SYNTAX: &str = "ERR syntax error";

@@ -105,7 +105,7 @@ async fn read_commands(
             () = session.message_arrival() => {}
         };
 
-        if session.subscriptions.is_some() {
+        if session.subscriptions.is_some() || session.pipeline.tracker.is_some() {
             Box::pin(session.send_messages()).await?;
         }
 

@@ -2,6 +2,7 @@
 
 use crate::limits::{CONFIG_BYTES_MAX, SLOW_LOG_ENTRIES_MAX};
 use crate::local_commands::{LOCAL_COMMANDS, shown, subcommand, unknown_subcommand};
+use crate::notifications::KEYSPACE_EVENTS;
 use crate::session::{Refusal, Session};
 use crate::statistics::TableCounters;
 use raftline_proto::access::Operation;
@@ -146,6 +147,7 @@ pub(crate) fn config(
     let slow_log_micros = statistics.lock().slow_log.threshold_micros.to_string();
     let slow_log_length = SLOW_LOG_ENTRIES_MAX.to_string();
     let string_bytes_max = STRING_BYTES_MAX.to_string();
+    let keyspace_events = session.notification_flags().text();
     let mut settings = vec![
         ("appendonly", "yes"),
         ("appendfsync", "always"),
@@ -153,7 +155,7 @@ pub(crate) fn config(
         ("databases", &databases),
         ("latency-tracking", "no"),
         ("maxmemory-policy", "noeviction"),
-        ("notify-keyspace-events", ""),
+        (KEYSPACE_EVENTS, &keyspace_events),
         ("proto-max-bulk-len", &string_bytes_max),
         ("save", ""),
         (SLOW_LOG_THRESHOLD, &slow_log_micros),
@@ -211,6 +213,12 @@ pub(crate) fn config(
                 .find(|pair| !is_encoding(pair[0]) && !is_unchanged(pair))
             {
                 let name = shown(name);
+                if name.eq_ignore_ascii_case(KEYSPACE_EVENTS) {
+                    return Err(format!(
+                        "ERR CONFIG SET failed, because '{name}' needs a command of its own"
+                    ));
+                }
+
                 return Err(format!(
                     "ERR CONFIG SET failed, because '{name}' cannot be changed in Raftline. Redis data is \
                      stored in a Raftline table, whose size limit is the topic config \

@@ -5,7 +5,8 @@
 //! In reading order: this file (the listener), `connection`, `input`, `input_memory` and `output` (the socket),
 //! `session` (a connection's
 //! pipeline), `transaction`, `local_commands` (the table of the commands that need no region), `login`, `introspection`
-//! and `cluster`; then `databases`, `scripts`, `blocking`, `subscriptions` and `subscription_memory`.
+//! and `cluster`; then `databases`, `scripts`, `blocking`, `subscriptions`, `subscription_memory`, `notifications` and
+//! `tracking`.
 //! Monitoring is in `clients`, `client_commands`, `statistics`, `slow_log` and `info`.
 //! The data commands are in `raftline_tables::redis::commands`.
 
@@ -22,6 +23,7 @@ mod introspection;
 mod limits;
 mod local_commands;
 mod login;
+mod notifications;
 mod output;
 mod scripts;
 mod session;
@@ -29,6 +31,7 @@ mod slow_log;
 mod statistics;
 mod subscription_memory;
 mod subscriptions;
+mod tracking;
 mod transaction;
 
 use clients::ClientEntry;

@@ -1,6 +1,7 @@
 //! The commands that a broker answers without a region.
 
 use crate::limits::CLIENT_NAME_BYTES_MAX;
+use crate::notifications::KEYSPACE_EVENTS;
 use crate::output::Closed;
 use crate::session::{Refusal, Session, wrong_arity};
 use crate::subscriptions::SubscriptionCommand;
@@ -96,20 +97,25 @@ impl Session {
                 return Ok(Err("ERR Command not allowed inside a transaction".into()));
             }
             _ => {
+                // A client sends this before each cached read, and those reads should share a request.
+                let is_caching = name == "client" && args[1].eq_ignore_ascii_case(b"caching");
+
                 // These commands depend on earlier ones, change how those are answered, or have large replies.
-                if matches!(
-                    name,
-                    "auth"
-                        | "hello"
-                        | "reset"
-                        | "info"
-                        | "command"
-                        | "cluster"
-                        | "client"
-                        | "config"
-                        | "slowlog"
-                        | "latency"
-                ) {
+                if !is_caching
+                    && matches!(
+                        name,
+                        "auth"
+                            | "hello"
+                            | "reset"
+                            | "info"
+                            | "command"
+                            | "cluster"
+                            | "client"
+                            | "config"
+                            | "slowlog"
+                            | "latency"
+                    )
+                {
                     self.flush().await?;
                 }
 
@@ -201,12 +207,20 @@ impl Session {
                 self.pipeline.database = 0;
                 self.refused_database = None;
                 self.subscriptions = None;
+                self.pipeline.tracker = None;
                 out.status("RESET");
             }
             ("auth", credentials) => self.authenticate(credentials).await.map(|()| out.ok())?,
             ("hello", options) => *out = self.hello(options).await?,
             ("client", _) => self.client(args, out)?,
             ("command", _) => introspection::command(args, out)?,
+            ("config", [set, setting, letters])
+                if set.eq_ignore_ascii_case(b"set")
+                    && setting.eq_ignore_ascii_case(KEYSPACE_EVENTS.as_bytes()) =>
+            {
+                Box::pin(self.set_notifications(letters)).await?;
+                out.ok();
+            }
             ("config", _) => introspection::config(self, args, out)?,
             ("info", sections) => out.verbatim(&info::info(self, sections).await),
             ("slowlog" | "latency", _) => slow_log::answer(self, name, args, out)?,
@@ -236,7 +250,9 @@ pub(crate) fn unknown_subcommand(args: &[&[u8]]) -> Refusal {
     let command = shown(args[0]).to_ascii_uppercase();
     let word = shown(args[1]);
     let supported = match &*command {
-        "CLIENT" => "GETNAME, ID, INFO, KILL, LIST, NO-EVICT, NO-TOUCH, SETINFO, SETNAME, UNBLOCK",
+        "CLIENT" => {
+            "CACHING, GETNAME, ID, INFO, KILL, LIST, NO-EVICT, NO-TOUCH, SETINFO, SETNAME, TRACKING, UNBLOCK"
+        }
         "CLUSTER" => "INFO, KEYSLOT, MYID, NODES, SHARDS, SLOTS",
         "COMMAND" => "COUNT, GETKEYS, INFO, LIST",
         "CONFIG" => "GET, RESETSTAT, SET",

@@ -166,6 +166,14 @@ impl Session {
             Err(unknown_command(args))
         };
 
+        // `CLIENT CACHING` applies to the next command or transaction.
+        if let Some(tracker) = &mut self.pipeline.tracker
+            && known_name != "client"
+            && !self.transaction.is_open()
+        {
+            tracker.has_exception = false;
+        }
+
         self.meter.end(handled.is_ok());
         if let Err(refusal) = handled {
             self.transaction.note_error();
@@ -533,7 +541,7 @@ impl Session {
 const READ: (&str, Work) = ("RedisRead", Work::Fetch);
 const WRITE: (&str, Work) = ("RedisWrite", Work::Produce);
 
-const DENIED_BY_HOST: &str = "NOPERM the application that embeds this broker denied the command, so changing ACLs will \
+pub(crate) const DENIED_BY_HOST: &str = "NOPERM the application that embeds this broker denied the command, so changing ACLs will \
                      not help. Ask the broker's administrator";
 
 const NO_LOGIN: &str = "NOAUTH Authentication required.";

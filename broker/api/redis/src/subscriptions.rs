@@ -169,22 +169,25 @@ impl Session {
     /// Waits until [`Session::send_messages`] has something to do.
     pub async fn message_arrival(&self) {
         let Some(subscriptions) = &self.subscriptions else {
-            return std::future::pending().await;
+            return self.invalidation_arrival().await;
         };
 
-        subscriptions
-            .feed
-            .ended
-            .run_until_cancelled(subscriptions.mailbox.filled())
-            .await;
+        tokio::select! {
+            () = subscriptions.mailbox.filled() => {}
+            () = subscriptions.feed.ended.cancelled() => {}
+            () = self.invalidation_arrival() => {}
+        }
     }
 
-    /// Sends some of the waiting messages. Returns true if it has reached the confirmation of a change.
+    /// Sends the waiting invalidations, and some of the waiting messages. Returns true if it has reached the
+    /// confirmation of a change. The replies of all executed commands must have been queued.
     pub async fn send_messages(&self) -> Result<bool, Closed> {
+        self.send_invalidations().await?;
+
         let Some(subscriptions) = &self.subscriptions else {
             return Ok(false);
         };
-        self.reauthorize_subscriber(subscriptions)?;
+        self.reauthorize_receiver(&subscriptions.table)?;
 
         let mut out = ReplyWriter::new(self.pipeline.protocol);
         let mut is_confirmed = false;
@@ -364,14 +367,15 @@ impl Session {
         self.output.send_messages(encoded).await
     }
 
-    fn reauthorize_subscriber(&self, subscriptions: &Subscriptions) -> Result<(), Closed> {
+    /// Fails if the client may no longer receive the messages and invalidations of a table.
+    pub fn reauthorize_receiver(&self, table: &str) -> Result<(), Closed> {
         let admission = &self.listener.broker.admission;
         let has_login = self
             .login
             .as_ref()
             .is_none_or(|login| admission.is_login_valid(login));
 
-        if !has_login || subscriptions.table != self.table_name() {
+        if !has_login || *table != *self.table_name() {
             return Err(Closed);
         }
 

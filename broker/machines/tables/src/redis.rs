@@ -7,7 +7,7 @@
 //! Suggested reading order: `cell`, `sorted_cells`, `store` and `record` (the data); `database`, [`commands`] and
 //! `execution` (one request); `leader` and `watches` (writes); `removals` and `upkeep` (large removals, expiry and
 //! garbage); `change_list`, `transfer` and [`split`] (splits); `feeds` and `waiters` (pub/sub and blocking);
-//! `time_shares` and [`limits`].
+//! `notifications` and `trackers` (keyspace notifications and clients' caches); `time_shares` and [`limits`].
 
 pub mod commands;
 pub mod dump;
@@ -21,6 +21,7 @@ mod execution;
 mod expiries;
 mod feeds;
 mod leader;
+mod notifications;
 mod record;
 mod removals;
 mod script_cache;
@@ -31,6 +32,7 @@ mod store;
 mod stream_cells;
 mod stream_index;
 mod time_shares;
+mod trackers;
 mod transfer;
 mod upkeep;
 mod waiters;
@@ -55,6 +57,7 @@ use alloc::vec::Vec;
 use change_list::ChangeList;
 use commands::Publications;
 use core::ops::Range;
+use core::sync::atomic::AtomicUsize;
 use database::Database;
 use feeds::Feeds;
 use leader::{Proof, RegionLeader};
@@ -68,12 +71,14 @@ use raftline_proto::ids::{PartitionIndex, Term};
 use raftline_proto::redis::{DatabaseSize, Slots, Usage};
 use raftline_proto::resp::script::{ScriptDigest, ScriptEngine};
 use raftline_proto::time::{Monotonic, Now};
+use raftline_shard::topic_configs::notifications::NotificationFlags;
 use raftline_shard::topic_configs::regions::RegionMap;
 use raftline_shard::topic_configs::tables::{TableKind, quota_bytes};
 use raftline_shard::types::RequestId;
 use record::RegionUpdate;
 use removals::Removals;
 use setbacks::Setbacks;
+use trackers::Trackers;
 use transfer::SplitRestart;
 
 /// The result of an [`Operation`]. It is never `Ok(Outcome::Error)`, which exists for forwarding.
@@ -103,6 +108,8 @@ pub struct Region {
     engine: Option<Box<dyn ScriptEngine>>,
     scripts: ScriptCache<ScriptDigest>,
     time_shares: Option<Arc<dyn TimeShares>>,
+    /// The memory of the keys that the broker's regions track for clients.
+    tracked_bytes: Arc<AtomicUsize>,
     /// Whether a script of the current request tried to write without permission.
     has_denied_write: bool,
     /// The messages of the current step.
@@ -163,6 +170,7 @@ impl Region {
             engine: None,
             scripts: ScriptCache::new(limits::SCRIPT_CACHE_BYTES),
             time_shares: None,
+            tracked_bytes: Arc::default(),
             has_denied_write: false,
             step_publications: Publications::default(),
             publications: Publications::default(),
@@ -185,6 +193,15 @@ impl Region {
     pub fn with_time_shares(self, shares: Arc<dyn TimeShares>) -> Self {
         Self {
             time_shares: Some(shares),
+            ..self
+        }
+    }
+
+    /// Shares [`limits::BROKER_TRACKED_BYTES`] with the other regions that have this counter.
+    #[must_use]
+    pub fn with_tracked_bytes(self, tracked_bytes: Arc<AtomicUsize>) -> Self {
+        Self {
+            tracked_bytes,
             ..self
         }
     }
@@ -277,6 +294,7 @@ impl Region {
 
     fn deliver_events(&mut self, now: Now, outputs: &mut RegionOutputs) {
         if let Some(leader) = &self.leader {
+            self.feeds.hold_invalidations(leader.last_planned());
             self.feeds
                 .deliver(now.monotonic, leader.settled(), &self.db.store, outputs);
         }
@@ -292,7 +310,8 @@ impl Region {
             return false;
         };
 
-        self.feeds.note_changes(&changes, &self.db.store);
+        let events = core::mem::take(&mut changes.events);
+        self.feeds.note_changes(&mut changes, &self.db.store);
         for list in removals::extract_lists(&mut changes) {
             outputs.push(Output::Append {
                 records: leader.plan(list),
@@ -301,6 +320,10 @@ impl Region {
         outputs.push(Output::Append {
             records: leader.plan(changes),
         });
+
+        if let Some(flags) = self.db.notifications {
+            self.feeds.notify(leader.last_planned(), &events, flags);
+        }
 
         self.account_memory();
         self.schedule_upkeep(now);
@@ -372,6 +395,7 @@ impl State for Region {
     fn clear(&mut self) {
         let before = core::mem::take(&mut self.db);
         self.db.is_sharded = before.is_sharded;
+        self.db.notifications = before.notifications;
         self.db.allows_large_removals = before.allows_large_removals;
 
         self.integrity = Integrity::Exact;
@@ -395,7 +419,8 @@ impl Machine for Region {
             now.monotonic.0,
             now.wall.get().cast_unsigned(),
         ]);
-        self.feeds = Feeds::new(self.db.random_below(usize::MAX) as u64);
+        let trackers = Trackers::new(Arc::clone(&self.tracked_bytes));
+        self.feeds = Feeds::new(self.db.random_below(usize::MAX) as u64, trackers);
         self.leader = Some(RegionLeader::new(self.db.store.summary.clone()));
         self.follow_metadata();
         self.append_changes(now, outputs);
@@ -529,6 +554,9 @@ impl Machine for Region {
         self.routed = routed;
         self.db.is_sharded = TableKind::of(configs) == Some(TableKind::ShardedRedis);
         self.quota_bytes = quota_bytes(configs);
+
+        let flags = NotificationFlags::of(configs);
+        self.db.notifications = flags.is_enabled().then_some(flags);
 
         self.changes.track(
             map.split_of(self.partition)

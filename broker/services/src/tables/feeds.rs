@@ -1,5 +1,5 @@
-//! This broker's end of the feeds through which the leaders of Redis regions wake blocked clients and deliver published
-//! messages. One task polls a region for all clients, so a waiting client costs no CPU.
+//! This broker's end of the feeds through which the leaders of Redis regions wake blocked clients, deliver published
+//! messages and invalidate cached keys. One task polls a region for all clients, so a waiting client costs no CPU.
 
 use super::Tables;
 use super::mailbox::{ChannelMessage, Letter, Mailbox};
@@ -13,8 +13,10 @@ use prost::Message;
 use raftline_proto::ids::GroupId;
 use raftline_proto::redis::feed_event::Event;
 use raftline_proto::redis::{
-    FeedEvents, FeedPoll, FeedUpdate, Publication, SubscriptionChange, SubscriptionKind, Waiter,
+    FeedEvents, FeedPoll, FeedUpdate, Invalidation, Publication, SubscriptionChange,
+    SubscriptionKind, Waiter,
 };
+use raftline_proto::resp::reply::{Protocol, ReplyWriter};
 use raftline_tables::redis::limits::FEED_POLL_WAIT;
 use raftline_tables::redis::{Operation, Outcome, Region};
 use std::collections::{BTreeMap, HashMap, VecDeque};
@@ -28,7 +30,7 @@ use tokio_util::sync::CancellationToken;
 pub(super) struct FeedSet {
     open: Mutex<BTreeMap<GroupId, Arc<RegionFeed>>>,
     /// The memory of all unread messages.
-    backlog_bytes: Arc<AtomicUsize>,
+    pub(super) backlog_bytes: Arc<AtomicUsize>,
 }
 
 /// The feed from one region's current leader.
@@ -47,7 +49,10 @@ pub struct RegionFeed {
 #[derive(Default)]
 struct FeedClients {
     waiters: HashMap<u64, Arc<Notify>>,
-    last_waiter: u64,
+    trackers: HashMap<u64, Arc<Mailbox>>,
+    /// The last id of a waiter or tracker.
+    last_id: u64,
+    /// The waiters and trackers that the leader must forget.
     departed_waiters: Vec<u64>,
     /// The mailbox of each subscription, by the channel or pattern and the mailbox's address in memory.
     subscribers: BTreeMap<(SubscriptionKind, Bytes, usize), Arc<Mailbox>>,
@@ -63,6 +68,12 @@ pub struct BlockedCommand {
     /// Whether the leader may have the waiter in a queue.
     pub is_queued: bool,
     wake: Arc<Notify>,
+}
+
+/// A tracker's registration. Dropping it makes the leader forget the tracker's keys.
+pub(super) struct TrackerRegistration {
+    pub id: u64,
+    feed: Arc<RegionFeed>,
 }
 
 impl Tables {
@@ -94,8 +105,8 @@ impl RegionFeed {
         let wake = Arc::new(Notify::new());
 
         let mut clients = self.clients.lock();
-        clients.last_waiter += 1;
-        let id = clients.last_waiter;
+        clients.last_id += 1;
+        let id = clients.last_id;
         clients.waiters.insert(id, Arc::clone(&wake));
         drop(clients);
 
@@ -109,6 +120,22 @@ impl RegionFeed {
             is_queued: true,
             wake,
         }
+    }
+
+    /// Registers a mailbox for invalidations. It is closed when the feed ends.
+    pub(super) fn add_tracker(self: Arc<Self>, mailbox: &Arc<Mailbox>) -> TrackerRegistration {
+        let mut clients = self.clients.lock();
+        clients.last_id += 1;
+        let id = clients.last_id;
+        clients.trackers.insert(id, Arc::clone(mailbox));
+        drop(clients);
+
+        // The feed's task may already have closed the other trackers.
+        if self.ended.is_cancelled() {
+            mailbox.close();
+        }
+
+        TrackerRegistration { id, feed: self }
     }
 
     /// Creates a subscriber's queue, which cancels `closing` if it overflows.
@@ -147,6 +174,12 @@ impl RegionFeed {
             .lock()
             .retain(|_, feed| !Arc::ptr_eq(feed, &self));
         self.ended.cancel();
+
+        // A tracker's connection may be waiting for a command, while its client still reads from the cache.
+        let trackers = std::mem::take(&mut self.clients.lock().trackers);
+        for mailbox in trackers.into_values() {
+            mailbox.close();
+        }
     }
 
     /// Returns `None` if the feed has ended.
@@ -210,6 +243,15 @@ impl RegionFeed {
         match event {
             Event::Publication(publication) => {
                 clients.deliver(publication, &self.set.backlog_bytes)
+            }
+            Event::Invalidation(Invalidation { tracker, key }) => {
+                if let Some(mailbox) = clients.trackers.get(&tracker) {
+                    push_invalidation(mailbox, key, &self.set.backlog_bytes);
+                } else {
+                    // The tracker's last request has arrived after its departure.
+                    clients.departed_waiters.push(tracker);
+                    self.changed.notify_one();
+                }
             }
             Event::Updated(number) => clients.confirm(number),
             Event::Wake(id) => match clients.waiters.get(&id) {
@@ -325,4 +367,42 @@ impl Drop for BlockedCommand {
             self.feed.changed.notify_one();
         }
     }
+}
+
+impl TrackerRegistration {
+    pub fn feed_id(&self) -> u64 {
+        self.feed.id()
+    }
+}
+
+impl Drop for TrackerRegistration {
+    fn drop(&mut self) {
+        let mut clients = self.feed.clients.lock();
+        clients.trackers.remove(&self.id);
+        clients.departed_waiters.push(self.id);
+        self.feed.changed.notify_one();
+    }
+}
+
+/// Queues the push that invalidates a key, or all keys for `None`.
+fn push_invalidation(mailbox: &Mailbox, key: Option<Bytes>, backlog_bytes: &Arc<AtomicUsize>) {
+    let mut push = ReplyWriter::new(Protocol::Resp3);
+    push.push(2);
+    push.bulk("invalidate");
+    match key {
+        Some(key) => push.strings([key].into_iter()),
+        None => push.null(),
+    }
+
+    let mut message = Arc::new(ChannelMessage::new(
+        SubscriptionKind::Channel,
+        Bytes::new(),
+        push.into_bytes().into(),
+        Arc::clone(backlog_bytes),
+    ));
+    if let Some(user) = &mailbox.user {
+        message = message.for_user(user);
+    }
+
+    mailbox.push(Letter::Message(message, None));
 }

@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 
 /// One subscriber's queue.
 pub struct Mailbox {
-    /// Cancelled when the queue overflows.
+    /// Cancelled when messages are lost.
     closing: CancellationToken,
     backlog: Mutex<Backlog>,
     arrival: Notify,
@@ -113,11 +113,16 @@ impl Mailbox {
                 unread_bytes,
                 "disconnected a Redis subscriber that reads too slowly. Use a stream for messages that must wait"
             );
-            self.closing.cancel();
-            self.clear();
+            self.close();
         }
 
         self.arrival.notify_one();
+    }
+
+    /// Closes the connection at once, and drops its unread messages.
+    pub(super) fn close(&self) {
+        self.closing.cancel();
+        self.clear();
     }
 
     fn clear(&self) {

@@ -3,6 +3,7 @@
 
 use super::limits::TIME_SHARE_WAIT_MAX;
 use super::shared_responses::SharedResponses;
+use super::tracking::KeyTracker;
 use super::users::UserShares;
 use super::{OpenError, Tables};
 use crate::admission::response_memory::{ResponseAccount, ResponseMemory};
@@ -56,6 +57,8 @@ pub struct Pipeline {
     pub has_denied_write: bool,
     /// Whether the client has a connection that can be closed in place of a reply; see [`Pipeline::is_cut`].
     pub may_disconnect: bool,
+    /// `Some` while the client caches values. It may change only while the pipeline is empty.
+    pub tracker: Option<Box<KeyTracker>>,
     encoded: Vec<u8>,
     steps: VecDeque<Step>,
     /// When to give up if the regions keep skipping all steps.
@@ -188,6 +191,7 @@ impl Pipeline {
             scripts_may_write: false,
             has_denied_write: false,
             may_disconnect: false,
+            tracker: None,
             encoded: Vec::new(),
             steps: VecDeque::new(),
             stalled_until: None,
@@ -224,6 +228,10 @@ impl Pipeline {
         }
         self.steps
             .push_back(Step::Waiting(start..self.encoded.len(), route));
+
+        if let Some(tracker) = &mut self.tracker {
+            tracker.note_step();
+        }
     }
 
     /// Adds a reply that needs no region.
@@ -268,6 +276,10 @@ impl Pipeline {
         self.encoded.shrink_to(ENCODED_BYTES_KEPT);
         self.scripts.clear();
         self.waiter = None;
+
+        if let Some(tracker) = &mut self.tracker {
+            tracker.has_tracked_steps = false;
+        }
     }
 
     /// Answers all waiting steps with an error.
@@ -449,21 +461,34 @@ impl Tables {
             }
             _ => {
                 let table = &**table;
+                let mut requests = pipeline.requests(table);
+
+                if let Some(tracker) = &mut pipeline.tracker {
+                    for (partition, (commands, _)) in &mut requests {
+                        let group = table.partition(*partition).group;
+                        if !Box::pin(self.attach_tracker(tracker, group, commands)).await {
+                            pipeline.steps[0] = Step::Cut;
+                            return;
+                        }
+                    }
+                }
+
                 let memory = &pipeline.memory;
-                let asked = pipeline.requests(table).into_iter().map(
-                    |(partition, (commands, indexes))| async move {
-                        let place = if indexes[0] == 0 {
-                            Place::First
-                        } else {
-                            Place::Later
-                        };
-                        (
-                            indexes,
-                            self.ask_region(table, partition, commands, (memory, place))
-                                .await,
-                        )
-                    },
-                );
+                let asked =
+                    requests
+                        .into_iter()
+                        .map(|(partition, (commands, indexes))| async move {
+                            let place = if indexes[0] == 0 {
+                                Place::First
+                            } else {
+                                Place::Later
+                            };
+                            (
+                                indexes,
+                                self.ask_region(table, partition, commands, (memory, place))
+                                    .await,
+                            )
+                        });
                 let answers = join_all(asked).await;
 
                 pipeline.memory.guess = TABLE_SMALL_GUESS_BYTES;
@@ -605,12 +630,17 @@ impl Tables {
     /// # Errors
     /// Returns the text of the error reply.
     pub fn check_redis_extensions(&self) -> Result<(), String> {
+        self.check_redis_level(REDIS_EXTENSIONS_LEVEL)
+    }
+
+    /// Checks that the cluster has reached a feature level.
+    ///
+    /// # Errors
+    /// Returns the text of the error reply.
+    pub fn check_redis_level(&self, needed: u32) -> Result<(), String> {
         let level = self.regions.view.image().feature_level;
-        if level < REDIS_EXTENSIONS_LEVEL {
-            return Err(format!(
-                "ERR {}",
-                upgrade_hint(REDIS_EXTENSIONS_LEVEL, level)
-            ));
+        if level < needed {
+            return Err(format!("ERR {}", upgrade_hint(needed, level)));
         }
 
         Ok(())

@@ -82,7 +82,7 @@ impl Simulated for Region {
                     match item.event {
                         Some(Event::Publication(_)) => world.mark(Mark::FeedDelivered),
                         Some(Event::Wake(_)) => world.mark(Mark::WaiterWoken),
-                        Some(Event::Updated(_)) | None => {}
+                        Some(Event::Invalidation(_) | Event::Updated(_)) | None => {}
                     }
                 }
             }

@@ -1,4 +1,4 @@
-//! The table features that wait for feature level 16, tried on the data of a release at level 15.
+//! The table features that wait for feature level 16 or 17, tried on the data of a release at level 15.
 
 use super::redis::{data_dir, exchange, words};
 use crate::common::{Broker, eventually_contains};
@@ -21,6 +21,7 @@ fn new_redis_commands_work_only_after_the_upgrade_is_finalized() {
         ("MOVE sorted 1", ":1"),
         ("EVAL return(7) 0", ":7"),
         ("PUBLISH news hello", ":0"),
+        ("CONFIG SET notify-keyspace-events Ex", "+OK"),
         (
             "MULTI\nBLPOP list 1\nEXEC",
             "+OK +QUEUED *1 *2 $4 list $1 5",
@@ -33,6 +34,9 @@ fn new_redis_commands_work_only_after_the_upgrade_is_finalized() {
         assert!(reply.contains(FINALIZE), "{command}: {reply}");
     }
 
+    let start_tracking = || ask("HELLO 3\nCLIENT TRACKING ON");
+    assert!(start_tracking().contains(FINALIZE));
+
     // A client that ignores the refusal must not write to database 0.
     ask("SELECT 1\nSET stray 1");
     assert_eq!(ask("KEYS *"), "*1 $4 list");
@@ -43,6 +47,7 @@ fn new_redis_commands_work_only_after_the_upgrade_is_finalized() {
     for (command, reply) in commands {
         assert_eq!(ask(command), reply, "{command}");
     }
+    assert!(start_tracking().ends_with("+OK"));
 }
 
 #[test]

@@ -41,11 +41,11 @@ impl Connection {
         }
 
         match line.trim_end().split_at(1) {
-            (_, "-1") => "nil".into(),
-            ("*", count) => {
-                let items: Vec<_> = (0..count.parse().unwrap())
-                    .map(|_: usize| self.reply())
-                    .collect();
+            (_, "-1") | ("_", _) => "nil".into(),
+            (marker @ ("*" | ">" | "%"), count) => {
+                let per_entry = if marker == "%" { 2 } else { 1 };
+                let count = count.parse::<usize>().unwrap() * per_entry;
+                let items: Vec<_> = (0..count).map(|_| self.reply()).collect();
                 items.join(" ")
             }
             ("$", length) => {

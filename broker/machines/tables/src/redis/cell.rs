@@ -112,6 +112,13 @@ impl Cell {
         database_of(self.position)
     }
 
+    /// Returns whether two cells are of the same key in the same database. Clones are recognised without comparing
+    /// their names, which can be long.
+    pub fn is_same_key(&self, other: &Self) -> bool {
+        self.position == other.position
+            && (Arc::ptr_eq(&self.data, &other.data) || self.name() == other.name())
+    }
+
     pub fn name(&self) -> &[u8] {
         self.parts().0
     }

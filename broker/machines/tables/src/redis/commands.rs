@@ -10,6 +10,7 @@ mod blocking;
 mod channels;
 mod counters;
 mod elements;
+mod events;
 mod expiry;
 mod extras;
 mod glob;
@@ -35,7 +36,8 @@ pub use glob::matches;
 pub use scripting::parse_digest;
 
 pub(super) use attempts::attempt;
-pub(super) use channels::Publications;
+pub(super) use channels::{Publications, count_receivers};
+pub(super) use events::note_events;
 
 use super::Region;
 use super::database::{Database, Failure};

@@ -2,6 +2,7 @@
 //! and is collected with its inverse until it is logged or undone.
 
 use super::cell::{Cell, CollectionId, KeyInfo, Kind, database_of, hash};
+use super::notifications::KeyEvent;
 use super::record::{Cause, CellChange, RegionSummary};
 use super::removals::{RemovalId, RemovalStep};
 use super::store::{Collection, RegionStore};
@@ -14,6 +15,7 @@ use alloc::collections::BTreeSet;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::mem;
+use raftline_shard::topic_configs::notifications::NotificationFlags;
 
 /// The reason why a command gets an error reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -99,6 +101,8 @@ pub(super) struct Database {
     pub is_sharded: bool,
     /// Whether the cluster has reached [`LARGE_REMOVALS_LEVEL`](super::limits::LARGE_REMOVALS_LEVEL).
     pub allows_large_removals: bool,
+    /// `None` while the table sends no keyspace notifications.
+    pub notifications: Option<NotificationFlags>,
     /// A restart of a split that has not been reported yet.
     pub split_restart: Option<SplitRestart>,
     random: u64,
@@ -128,11 +132,16 @@ pub(super) struct ChangeSet {
     pub removal_steps: Vec<(RemovalId, RemovalStep)>,
     /// The memory that a large removal holds until it commits. Other sets are too small to be counted.
     pub retained_bytes: u64,
+    /// The keyspace notifications to publish when the changes commit.
+    pub events: Vec<KeyEvent>,
+    /// The number of changes that the trackers of their keys have already seen.
+    pub reported_changes: usize,
 }
 
 /// A state to which the pending changes can be undone.
 pub(super) struct Savepoint {
     changes: usize,
+    events: usize,
     cost: u64,
     exempt_cost: u64,
     summary: RegionSummary,
@@ -144,6 +153,16 @@ pub(super) struct OpenCollection<'a> {
     name: &'a [u8],
     kind: Kind,
     key: Option<(Cell, CollectionId)>,
+}
+
+impl ChangeSet {
+    /// Returns the changes that no earlier call has returned.
+    pub fn take_unreported(&mut self) -> &[CellChange] {
+        let first = mem::replace(&mut self.reported_changes, self.changes.len());
+
+        // The end of a large removal drops changes that were reported.
+        self.changes.get(first..).unwrap_or_default()
+    }
 }
 
 impl Database {
@@ -341,7 +360,7 @@ impl Database {
                 .is_none_or(|key| key.info().expires_at != info.expires_at)
         };
         if info.expires_at.is_some_and(|at| at <= self.now.max(0)) && is_new_time() {
-            return self.delete(name).map(drop);
+            return self.delete_because(name, Cause::Expiry).map(drop);
         }
 
         self.change_within_limit(CellChange::write(
@@ -354,10 +373,7 @@ impl Database {
 
     /// Deletes a key, and returns true if it existed.
     pub fn delete(&mut self, name: &[u8]) -> Result<bool, Failure> {
-        let Some(key) = self.store.key(name).cloned() else {
-            return Ok(false);
-        };
-        self.change_within_limit(CellChange::deletion(CollectionId::KEYS, key, Cause::Key))
+        self.delete_because(name, Cause::Key)
     }
 
     /// Deletes a key if it has expired. A command must call this before it uses a key that it did not declare, and must
@@ -365,7 +381,7 @@ impl Database {
     pub fn expire_if_due(&mut self, name: &[u8]) -> Result<(), Failure> {
         let expires_at = self.store.key(name).and_then(|key| key.info().expires_at);
         if expires_at.is_some_and(|at| at <= self.expiry_horizon) {
-            self.delete(name)?;
+            self.delete_because(name, Cause::Expiry)?;
         }
         Ok(())
     }
@@ -392,6 +408,10 @@ impl Database {
             self.count_indexing(&change.cell);
         }
 
+        if matches!(change.cause, Cause::Expiry) {
+            self.notify(KeyEvent::expired(change.cell.clone()));
+        }
+
         self.pending.inverses.push(match old {
             Some(old) => CellChange::write(change.collection, old, Cause::Garbage),
             None => CellChange::deletion(change.collection, change.cell.clone(), Cause::Garbage),
@@ -399,6 +419,31 @@ impl Database {
         self.pending.cost += change.cost();
         self.pending.changes.push(change);
         existed
+    }
+
+    /// Adds a keyspace notification to the pending changes, if its class is selected.
+    pub fn notify(&mut self, event: KeyEvent) {
+        let is_selected = |flags: NotificationFlags| flags.has(event.class);
+        if self.notifications.is_some_and(is_selected) {
+            self.pending.events.push(event);
+        }
+    }
+
+    pub const fn change_count(&self) -> usize {
+        self.pending.changes.len()
+    }
+
+    /// Returns the pending changes from an index on, each with its inverse.
+    pub fn changes_from(&self, first: usize) -> impl Iterator<Item = (&CellChange, &CellChange)> {
+        let ChangeSet {
+            changes, inverses, ..
+        } = &self.pending;
+        changes[first..].iter().zip(&inverses[first..])
+    }
+
+    /// Does the same as [`ChangeSet::take_unreported`] for the pending changes.
+    pub fn take_unreported(&mut self) -> &[CellChange] {
+        self.pending.take_unreported()
     }
 
     /// Adds a record that follows the pending changes. It cannot be undone before it is planned.
@@ -459,6 +504,7 @@ impl Database {
     pub fn savepoint(&self) -> Savepoint {
         Savepoint {
             changes: self.pending.changes.len(),
+            events: self.pending.events.len(),
             cost: self.pending.cost,
             exempt_cost: self.exempt_cost,
             summary: self.store.summary.clone(),
@@ -469,6 +515,7 @@ impl Database {
         &mut self,
         Savepoint {
             changes,
+            events,
             cost,
             exempt_cost,
             summary,
@@ -478,6 +525,8 @@ impl Database {
             drop(self.store.apply(&inverse));
         }
         self.pending.changes.truncate(changes);
+        self.pending.events.truncate(events);
+        self.pending.reported_changes = self.pending.reported_changes.min(changes);
         self.pending.cost = cost;
         self.exempt_cost = exempt_cost;
         self.store.summary = summary;
@@ -529,6 +578,13 @@ impl Database {
     pub fn set_summary(&mut self, summary: RegionSummary) {
         self.store.summary = summary.clone();
         self.sealed = summary;
+    }
+
+    fn delete_because(&mut self, name: &[u8], cause: Cause) -> Result<bool, Failure> {
+        let Some(key) = self.store.key(name).cloned() else {
+            return Ok(false);
+        };
+        self.change_within_limit(CellChange::deletion(CollectionId::KEYS, key, cause))
     }
 
     fn change_within_limit(&mut self, change: CellChange) -> Result<bool, Failure> {

@@ -187,6 +187,7 @@ impl Region {
             }
             Ok(queues) => {
                 self.db.notify_watches(&savepoint);
+                self.invalidate_changes(request);
                 self.db.end_step();
                 if published.bytes > 0 {
                     self.publications.append(published);
@@ -317,7 +318,12 @@ impl Region {
     ) -> Result<(), Failure> {
         self.db.work.spend(args.len())?;
 
+        if let Some(tracker) = &request.tracker {
+            self.track_reads(tracker, (command, args));
+        }
+
         let start = out.position();
+        let first_change = self.db.change_count();
         let done = match command.run {
             Handler::Data(run) => run(CommandCall {
                 db: &mut self.db,
@@ -331,6 +337,11 @@ impl Region {
                 out,
             }),
         };
+
+        // The commands of a script have noted their own events.
+        if done.is_ok() && matches!(command.run, Handler::Data(_)) {
+            commands::note_events(&mut self.db, command.name, args, first_change);
+        }
 
         self.db.work.add_bytes(out.position() - start);
         done

@@ -1,28 +1,35 @@
-//! Notifies brokers of published messages, and of blocked clients that can continue.
+//! Notifies brokers of published messages, of blocked clients that can continue, and of changes to cached keys.
 //!
 //! A broker opens one *feed* at a region's leader for all its clients, and polls it. Feeds are not logged. When a feed
-//! ends, for example with the leadership, its broker disconnects the subscribers and repeats the blocking commands.
+//! ends, for example with the leadership, its broker disconnects the subscribers and the trackers, and repeats the
+//! blocking commands.
 
 use super::cell::Kind;
+use super::commands::count_receivers;
 use super::commands::streams::wakes_readers;
 use super::database::ChangeSet;
 use super::limits::{
     EVENT_OVERHEAD_BYTES, FEED_BYTES_MAX, FEED_POLL_WAIT, FEED_TIMEOUT, FEEDS_MAX,
-    REQUEST_OUTPUT_BYTES,
+    NOTIFICATIONS_WORK, REQUEST_OUTPUT_BYTES,
 };
+use super::notifications::KeyEvent;
 use super::store::RegionStore;
+use super::trackers::Trackers;
 use super::waiters::Waiters;
 use super::{Outcome, RegionAnswer, RegionOutputs};
 use crate::tables::TableError;
+use crate::tables::work::WorkMeter;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use raftline_machines::machine::{Abort, Output};
 use raftline_proto::redis::feed_event::Event;
 use raftline_proto::redis::{
-    FeedEvent, FeedEvents, FeedPoll, FeedUpdate, Publication, SubscriptionChange, SubscriptionKind,
+    FeedEvent, FeedEvents, FeedPoll, FeedUpdate, Invalidation, Publication, SubscriptionChange,
+    SubscriptionKind,
 };
 use raftline_proto::time::Monotonic;
+use raftline_shard::topic_configs::notifications::NotificationFlags;
 use raftline_shard::types::RequestId;
 
 /// The number of subscribers of each channel or pattern. The brokers limit its size.
@@ -32,6 +39,7 @@ pub(super) type SubscriberCounts = BTreeMap<Bytes, usize>;
 #[derive(Debug, Default)]
 pub(super) struct Feeds {
     pub waiters: Waiters,
+    pub trackers: Trackers,
     open: BTreeMap<u64, OpenFeed>,
     last_id: u64,
 }
@@ -52,12 +60,15 @@ struct OpenFeed {
     polled_at: Monotonic,
     /// Whether a wake-up has timed out since the last poll. The broker may be dead, so its waiters delay no others.
     is_stalled: bool,
+    /// Whether keyspace notifications were dropped, so that the feed must end.
+    has_lost_events: bool,
 }
 
 impl Feeds {
     /// Creates an empty set whose ids count from a random number, so that they differ from other leaders'.
-    pub fn new(random: u64) -> Self {
+    pub fn new(random: u64, trackers: Trackers) -> Self {
         Self {
+            trackers,
             last_id: random / 2,
             ..Self::default()
         }
@@ -133,6 +144,7 @@ impl Feeds {
 
         for id in &update.departed_waiters {
             self.waiters.remove((update.feed, *id), store);
+            self.trackers.remove((update.feed, *id));
         }
 
         for change in &update.changes {
@@ -152,8 +164,34 @@ impl Feeds {
         }
     }
 
-    /// Finds the waiters that planned changes concern. They need not wait for the commit, because their replies will.
-    pub fn note_changes(&mut self, set: &ChangeSet, store: &RegionStore) {
+    /// Queues keyspace notifications, which are delivered when the change set with this number has committed.
+    pub fn notify(&mut self, change_set: u64, events: &[KeyEvent], flags: NotificationFlags) {
+        for feed in self.open.values_mut() {
+            if feed.subscribers.iter().any(|names| !names.is_empty()) {
+                feed.notify(change_set, events, flags);
+            }
+        }
+    }
+
+    /// Queues the due invalidations, which are delivered when the change set with this number has committed.
+    pub fn hold_invalidations(&mut self, change_set: u64) {
+        for ((feed, tracker), key) in self.trackers.take_due() {
+            if let Some(feed) = self.open.get_mut(&feed) {
+                let invalidation = Invalidation { tracker, key };
+                feed.hold(change_set, Event::Invalidation(invalidation));
+            }
+        }
+    }
+
+    /// Finds the trackers and the waiters that planned changes concern. The waiters need not wait for the commit,
+    /// because their replies will.
+    pub fn note_changes(&mut self, set: &mut ChangeSet, store: &RegionStore) {
+        if set.affects_all_keys {
+            self.trackers.invalidate_all();
+        } else {
+            self.trackers.invalidate(set.take_unreported(), None);
+        }
+
         if self.waiters.is_empty() {
             return;
         }
@@ -190,7 +228,9 @@ impl Feeds {
         }
 
         let has_failed = |feed: &OpenFeed| {
-            feed.bytes > FEED_BYTES_MAX || (feed.poll.is_none() && feed.deadline() <= now)
+            feed.has_lost_events
+                || feed.bytes > FEED_BYTES_MAX
+                || (feed.poll.is_none() && feed.deadline() <= now)
         };
         self.end_feeds(has_failed, store, outputs);
         self.wake_waiters(now, store);
@@ -218,7 +258,10 @@ impl Feeds {
             for (change_set, event) in core::mem::take(&mut feed.held) {
                 match event {
                     Event::Publication(_) => feed.bytes -= event_bytes(&event),
-                    Event::Wake(_) | Event::Updated(_) => feed.held.push_back((change_set, event)),
+                    // An invalidation must arrive although its write was lost, because its key is no longer tracked.
+                    Event::Invalidation(_) | Event::Wake(_) | Event::Updated(_) => {
+                        feed.held.push_back((change_set, event))
+                    }
                 }
             }
         }
@@ -247,6 +290,7 @@ impl Feeds {
             poll: None,
             polled_at: now,
             is_stalled: false,
+            has_lost_events: false,
         };
 
         self.last_id += 1;
@@ -262,6 +306,7 @@ impl Feeds {
     ) {
         for (id, feed) in self.open.extract_if(.., |_, feed| must_end(feed)) {
             self.waiters.remove_feed(id, store);
+            self.trackers.remove_feed(id);
 
             if let Some(request) = feed.poll {
                 outputs.push(Output::Respond {
@@ -307,6 +352,24 @@ impl OpenFeed {
     fn hold(&mut self, change_set: u64, event: Event) {
         self.bytes += event_bytes(&event);
         self.held.push_back((change_set, event));
+    }
+
+    fn notify(&mut self, change_set: u64, events: &[KeyEvent], flags: NotificationFlags) {
+        let mut work = WorkMeter::default();
+        work.limit_to(NOTIFICATIONS_WORK);
+
+        for mut message in events.iter().flat_map(|event| event.messages(flags)) {
+            match count_receivers(&self.subscribers, &mut message, &work) {
+                Ok(0) => {}
+                Ok(_) if self.bytes <= FEED_BYTES_MAX => {
+                    self.hold(change_set, Event::Publication(message));
+                }
+                Ok(_) | Err(_) => {
+                    self.has_lost_events = true;
+                    return;
+                }
+            }
+        }
     }
 
     fn acknowledge(&mut self, received: u64) {
@@ -381,6 +444,9 @@ pub(super) fn publication_bytes(publication: &Publication) -> usize {
 fn event_bytes(event: &Event) -> usize {
     match event {
         Event::Publication(publication) => publication_bytes(publication),
+        Event::Invalidation(Invalidation { key, .. }) => {
+            EVENT_OVERHEAD_BYTES + key.as_ref().map_or(0, Bytes::len)
+        }
         Event::Wake(_) | Event::Updated(_) => EVENT_OVERHEAD_BYTES,
     }
 }

@@ -120,6 +120,25 @@ pub const WAITS_MAX: usize = 500_000;
 /// The part of [`WAITS_MAX`] that one user may take while ACLs are enforced.
 pub const USER_WAITS_MAX: usize = 250_000;
 
+/// The most work of matching one batch's keyspace notifications with one feed's patterns. A feed that needs more ends.
+pub const NOTIFICATIONS_WORK: u64 = 2_000_000;
+
+/// The feature level from which every leader tracks the keys that clients cache.
+pub const TRACKING_LEVEL: u32 = 17;
+
+/// The memory of a tracked key beyond its name.
+pub const TRACKED_KEY_OVERHEAD_BYTES: usize = 256;
+
+/// The size limit of one connection's tracked keys in a region. Above it, the connection must drop its whole cache.
+pub const TRACKER_BYTES_MAX: usize = 32 << 20;
+
+/// The memory for the tracked keys of all regions that a broker leads. Above it, a region that tracks a further key
+/// tells its largest trackers to drop their caches.
+pub const BROKER_TRACKED_BYTES: usize = 128 << 20;
+
+/// The tracked keys that a region may keep although other regions have used up [`BROKER_TRACKED_BYTES`].
+pub const REGION_TRACKED_BYTES_MIN: usize = 1 << 20;
+
 /// The time over which a slot's traffic is averaged.
 pub const SLOT_TRAFFIC_DECAY_SECONDS: u64 = 16;
 

@@ -42,8 +42,10 @@ pub(super) struct CellChange {
 /// The reason for a change, which its record reports to consumers. It does not affect the state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Cause {
-    /// A command or an expiry changed a key.
+    /// A command changed a key.
     Key,
+    /// A key was deleted because its time has passed. The record is the same as for [`Cause::Key`].
+    Expiry,
     /// A command changed an element of this key.
     ElementOf(Cell),
     /// The cell was left over after a flush or a trim, or after its collection or consumer group was deleted.
@@ -121,7 +123,7 @@ impl CellChange {
     /// Returns the key whose value clients see change, if there is one.
     pub const fn key(&self) -> Option<&Cell> {
         match &self.cause {
-            Cause::Key => Some(&self.cell),
+            Cause::Key | Cause::Expiry => Some(&self.cell),
             Cause::ElementOf(key) => Some(key),
             Cause::Garbage | Cause::Split => None,
         }
@@ -266,7 +268,7 @@ fn encode_change(
         headers.extend(number_headers(["database"], [u64::from(key.database())]));
     }
     headers.extend(match cause {
-        Cause::Key => None,
+        Cause::Key | Cause::Expiry => None,
         Cause::ElementOf(key) => Some(("key", key.name().to_vec())),
         Cause::Garbage => Some(("cause", b"cleanup".to_vec())),
         Cause::Split => Some(("cause", b"split".to_vec())),

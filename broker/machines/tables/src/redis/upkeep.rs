@@ -108,7 +108,7 @@ impl Region {
         let savepoint = self.db.savepoint();
         let deletions = keys
             .into_iter()
-            .map(|key| CellChange::deletion(CollectionId::KEYS, key, Cause::Key));
+            .map(|key| CellChange::deletion(CollectionId::KEYS, key, Cause::Expiry));
         let is_complete = self.delete_some(deletions.collect());
 
         self.db.notify_watches(&savepoint);

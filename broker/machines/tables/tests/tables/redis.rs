@@ -5,10 +5,12 @@ mod budgets;
 mod databases;
 mod extras;
 mod feeds;
+mod notifications;
 mod removals;
 mod setbacks;
 mod streams;
 mod time_shares;
+mod trackers;
 
 use raftline_machines::machine::{
     Abort, EncodedRecord, Expiry, Integrity, Machine, Output, Outputs, State,
@@ -171,6 +173,12 @@ impl Leader {
 
     fn send(&mut self, operation: Operation) {
         self.call(|region, now, outputs| region.handle(now, RequestId(0), operation, outputs));
+    }
+
+    /// Executes and commits a request without looking at the answers, which may include a feed's.
+    fn execute(&mut self, operation: Operation) {
+        self.send(operation);
+        self.commit();
     }
 
     fn ask(&mut self, operation: Operation) -> Outcome {

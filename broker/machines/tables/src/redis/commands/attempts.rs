@@ -2,6 +2,7 @@
 //! `waiters`, and its broker gets a status in place of the reply. No blocking command has a status as its own reply.
 
 use super::blocking::{self, BlockingPop};
+use super::events::note_events;
 use super::streams::{ReadArguments, last_id};
 use super::{CommandCall, CommandSpec, RegionCall, find_in};
 use crate::redis::cell::hash;
@@ -87,7 +88,7 @@ pub(in crate::redis) fn attempt(
     let queues = if command.reads_streams() {
         attempt_read(command, waiter, &mut call)?
     } else {
-        attempt_pop(waiter, &mut call)?
+        attempt_pop(command, waiter, &mut call)?
     };
 
     let waits = queues.as_ref().map_or(0, Vec::len);
@@ -107,6 +108,7 @@ pub(in crate::redis) fn attempt(
 }
 
 fn attempt_pop(
+    command: &CommandSpec,
     waiter: WaiterId,
     RegionCall {
         region, args, out, ..
@@ -127,7 +129,9 @@ fn attempt_pop(
         };
 
         if available > 0 && !waiters.is_reserved(queue, waiter, available) {
+            let first_change = db.change_count();
             pop.pop_from(source, CommandCall { db, args, out })?;
+            note_events(db, command.name, args, first_change);
             return Ok(None);
         }
 

@@ -5,9 +5,10 @@ use super::arguments::shown;
 use super::glob::matches_within;
 use super::{CommandSpec, Done, KeySpec, RegionCall, region_command};
 use crate::redis::database::Failure;
-use crate::redis::feeds::publication_bytes;
+use crate::redis::feeds::{SubscriberCounts, publication_bytes};
 use crate::redis::limits::PUBLISHED_BYTES_MAX;
 use crate::redis::{CHANNELS_PARTITION, Region};
+use crate::tables::work::{WorkExceeded, WorkMeter};
 use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::vec::Vec;
@@ -42,6 +43,30 @@ impl Publications {
         self.relayed.extend(later.relayed);
         self.bytes += later.bytes;
     }
+}
+
+/// Counts one feed's subscribers of a message, and adds their patterns to the message.
+pub(in crate::redis) fn count_receivers(
+    subscribers: &[SubscriberCounts; 3],
+    message: &mut Publication,
+    work: &WorkMeter,
+) -> Result<usize, WorkExceeded> {
+    let kind = message.kind();
+    let mut count = subscribers[kind as usize]
+        .get(&message.channel)
+        .copied()
+        .unwrap_or(0);
+
+    if kind == Channel {
+        for (pattern, of_pattern) in &subscribers[Pattern as usize] {
+            if matches_within(pattern, &message.channel, work)? {
+                message.patterns.push(pattern.clone());
+                count += of_pattern;
+            }
+        }
+    }
+
+    Ok(count)
 }
 
 fn publish(
@@ -90,19 +115,7 @@ fn address(
 
     for (feed, subscribers) in region.feeds.subscribers() {
         let mut publication = message.clone();
-        let mut count = subscribers[kind as usize]
-            .get(channel)
-            .copied()
-            .unwrap_or(0);
-
-        if kind == Channel {
-            for (pattern, of_pattern) in &subscribers[Pattern as usize] {
-                if matches_within(pattern, channel, &region.db.work)? {
-                    publication.patterns.push(pattern.clone());
-                    count += of_pattern;
-                }
-            }
-        }
+        let count = count_receivers(subscribers, &mut publication, &region.db.work)?;
 
         if count > 0 {
             receivers += count;

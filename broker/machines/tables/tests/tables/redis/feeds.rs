@@ -6,13 +6,13 @@ use raftline_proto::redis::{FeedPoll, FeedUpdate, SubscriptionChange, Waiter};
 use raftline_tables::redis::limits::{FEED_TIMEOUT, USER_WAITS_MAX, WAKE_TIMEOUT};
 
 /// A broker's end of a feed.
-struct Feed {
-    poll: FeedPoll,
+pub(super) struct Feed {
+    pub poll: FeedPoll,
     updates: u64,
 }
 
 impl Feed {
-    fn open(leader: &mut Leader) -> Self {
+    pub fn open(leader: &mut Leader) -> Self {
         let Outcome::Events(events) = leader.ask(Operation::Poll(FeedPoll::default())) else {
             panic!("no feed")
         };
@@ -44,7 +44,7 @@ impl Feed {
     }
 
     /// Sends an update twice, as a retry would.
-    fn update(&mut self, leader: &mut Leader, update: FeedUpdate) {
+    pub fn update(&mut self, leader: &mut Leader, update: FeedUpdate) {
         self.updates += 1;
         let update = Operation::Update(FeedUpdate {
             feed: self.poll.feed,
@@ -55,7 +55,7 @@ impl Feed {
         leader.send(update);
     }
 
-    fn events(&mut self, leader: &mut Leader) -> String {
+    pub fn events(&mut self, leader: &mut Leader) -> String {
         leader.answers.clear();
         leader.send(Operation::Poll(self.poll));
 
@@ -71,8 +71,17 @@ impl Feed {
             .events
             .into_iter()
             .map(|event| match event.event.unwrap() {
-                Event::Publication(message) => {
+                Event::Publication(message) if message.channel == "news" => {
                     String::from_utf8_lossy(&message.payload).into_owned()
+                }
+                Event::Publication(message) => {
+                    let channel = String::from_utf8_lossy(&message.channel);
+                    format!("{channel} {}", String::from_utf8_lossy(&message.payload))
+                }
+                Event::Invalidation(invalidation) => {
+                    let key = invalidation.key.unwrap_or_else(|| "all".into());
+                    let key = String::from_utf8_lossy(&key);
+                    format!("{} drops {key}", invalidation.tracker)
                 }
                 Event::Wake(id) => format!("wake {id}"),
                 Event::Updated(_) => "updated".into(),
@@ -92,7 +101,7 @@ impl Feed {
     }
 }
 
-fn pass(leader: &mut Leader, time: Duration) {
+pub(super) fn pass(leader: &mut Leader, time: Duration) {
     leader.now.monotonic = leader.now.monotonic + time;
     leader.call(|region, now, outputs| region.tick(now, Expiry::Allowed, outputs));
 }

@@ -404,6 +404,42 @@ async fn a_subscriber_that_loses_its_permission_gets_no_further_message() {
 }
 
 #[tokio::test]
+async fn a_caching_client_that_loses_its_permission_is_disconnected_without_the_keys_name() {
+    let (secured, _) = start().await;
+    let mut writer = RedisConnection::open(&secured).await;
+    let mut reader = RedisConnection::open(&secured).await;
+    assert_eq!(reader.ask(&["HELLO", "3"]).await, "%7");
+    while reader.line().await != "*0" {}
+    assert_eq!(reader.ask(&["CLIENT", "TRACKING", "ON"]).await, "+OK");
+    assert_eq!(reader.ask(&["GET", "key"]).await, "_");
+
+    secured
+        .grant(Permission::Deny, "ann", "read topic:redis")
+        .await;
+    assert_eq!(writer.ask(&["SET", "key", "1"]).await, "+OK");
+
+    let rest = timeout(TEST_TIMEOUT, reader.0.fill_buf())
+        .await
+        .unwrap()
+        .unwrap();
+    assert!(rest.is_empty());
+}
+
+#[tokio::test]
+async fn only_a_change_of_the_keyspace_notifications_needs_permission() {
+    let (secured, _) = start().await;
+    let mut redis = RedisConnection::open(&secured).await;
+    let set = |letters: &'static str| ["CONFIG", "SET", "notify-keyspace-events", letters];
+    assert_eq!(redis.ask(&set("Egx")).await, "+OK");
+
+    secured
+        .grant(Permission::Deny, "ann", "alter-configs topic:redis")
+        .await;
+    assert!(redis.ask(&set("KEA")).await.starts_with("-NOPERM"));
+    assert_eq!(redis.ask(&set("gxE")).await, "+OK");
+}
+
+#[tokio::test]
 async fn a_bound_users_keys_channels_and_connections_are_apart_from_others() {
     let (secured, _) = start().await;
     add_bob(&secured).await;
