@@ -1,4 +1,4 @@
-"""Runs the programs in applications/, which use Redis libraries as their manuals describe.
+"""Runs the programs in applications/ and redis_go/rueidis, which use Redis libraries as their manuals describe.
 
 A program gets the variables PORT and NAME, and appends lines of the form `EVENT NAME VALUE` to the file `events`.
 A producer reads job names from its input, pauses for PAUSE seconds after each, and reports `enqueued` or `refused`. A worker
@@ -24,6 +24,7 @@ from application_runs import (
 from harness import checked, needs_program
 from java import fetched_class_path
 from java_programs import JAVA, LOGGING
+from redis_cluster import build
 
 SOURCES = pathlib.Path(__file__).resolve().with_name("applications")
 PYTHON_PACKAGES = ["celery[redis]==5.7.0", "rq==3.1.0", "dramatiq==2.2.1", "redis==8.2.1"]
@@ -35,7 +36,15 @@ NODE_PACKAGES = [
     "socket.io-client@4.8.4",
     "@socket.io/redis-adapter@8.3.0",
 ]
-REDISSON = "org.redisson:redisson:3.52.0"
+JAVA_ARTIFACTS = {
+    "LockHolder": ["org.redisson:redisson:3.52.0"],
+    "SessionStore": [
+        "org.springframework.session:spring-session-data-redis:4.0.4",
+        "org.springframework:spring-web:7.0.8",
+        "io.lettuce:lettuce-core:6.8.2.RELEASE",
+        "jakarta.servlet:jakarta.servlet-api:6.1.0",
+    ],
+}
 
 
 class Commands(NamedTuple):
@@ -63,11 +72,17 @@ def ruby(file: str) -> Commands:
 
 def java(name: str) -> Commands:
     needs_program("javac", "default-jdk-headless")
-    directory = cached("java", [REDISSON], lambda directory: fetched_class_path(directory, REDISSON))
+    artifacts = JAVA_ARTIFACTS[name]
+    directory = cached(f"java-{name}", artifacts, lambda directory: fetched_class_path(directory, *artifacts))
     class_path = f"{(directory / 'class-path').read_text().strip()}:{directory}"
     checked(f"compile {name}", ["javac", "-proc:none", "-cp", class_path, "-d", directory, SOURCES / f"{name}.java"])
 
-    return Commands([*JAVA, *LOGGING, "-cp", class_path, name])
+    command = [*JAVA, *LOGGING, "-cp", class_path, name]
+    return Commands(command, command)
+
+
+def rueidis(mode: str) -> Commands:
+    return Commands([build("rueidis"), mode])
 
 
 class Event(NamedTuple):
