@@ -123,6 +123,73 @@ impl Route {
             trust = Trust::Originals(why);
         }
 
+        let denial =
+            |operation| denial_across_groups(acls, dead_letter_topic, &self.source, operation);
+        let mut found = denial(Operation::Write);
+        if found.is_none() && matches!(trust, Trust::Originals(_)) {
+            found = denial(Operation::Read);
+        }
+        if let Some(acl) = found {
+            return Ok(Trust::Nothing(format!(
+                "the ACL `{acl}` may apply to a writer of {dead_letter_topic}"
+            )));
+        }
+
         Ok(trust)
+    }
+}
+
+/// Returns a denial on the source that a user can have together with another principal's permission to write dead
+/// letters. The cluster does not know the members of groups, so any user may be in any group.
+fn denial_across_groups<'a>(
+    acls: &'a [Acl],
+    dead_letter_topic: &str,
+    source: &str,
+    operation: Operation,
+) -> Option<&'a Acl> {
+    let is_of_group = |acl: &Acl| acl.principal.starts_with("Group:");
+    let rules = |acl: &Acl, permission: Permission, operation: Operation, topic: &str| {
+        acl.permission == permission
+            && [operation, Operation::All].contains(&acl.operation)
+            && acl.pattern.resource_type == ResourceType::Topic
+            && acl.pattern.covers(topic)
+    };
+    let groups_write_letters = acls.iter().any(|acl| {
+        is_of_group(acl) && rules(acl, Permission::Allow, Operation::Write, dead_letter_topic)
+    });
+
+    acls.iter().find(|acl| {
+        (groups_write_letters || is_of_group(acl))
+            && rules(acl, Permission::Deny, operation, source)
+            && !rules(acl, Permission::Deny, Operation::Write, dead_letter_topic)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn on_writing(permission: Permission, principal: &str, topic: &str) -> Acl {
+        let codes = [2, 3, Operation::Write.code(), permission.code()].map(i32::from);
+        Acl::from_parts(codes, [topic, principal, "*"]).unwrap()
+    }
+
+    #[test]
+    fn a_writer_of_dead_letters_may_be_in_any_group() {
+        for (writer, denied, topic, expected) in [
+            ("User:ann", "Group:guests", "t", true),
+            ("Group:eng", "Group:guests", "t", true),
+            ("Group:eng", "User:bob", "t", true),
+            ("User:ann", "User:bob", "t", false),
+            ("Group:eng", "Group:guests", "other", false),
+            ("Group:eng", "Group:guests", "*", false),
+        ] {
+            let acls = [
+                on_writing(Permission::Allow, writer, "*"),
+                on_writing(Permission::Deny, denied, topic),
+            ];
+            let found = denial_across_groups(&acls, "dlq.t", "t", Operation::Write);
+            assert_eq!(found.is_some(), expected, "{acls:?}");
+        }
     }
 }

@@ -8,7 +8,8 @@ use core::net::IpAddr;
 /// because every heartbeat carries a current one.
 #[derive(Clone)]
 pub struct TopicFilter {
-    /// The client's principal. If the heartbeat is forwarded, the receiving broker uses it to rebuild this filter.
+    /// The client's principal, after one line for each of its groups. If the heartbeat is forwarded, the receiving
+    /// broker uses it to rebuild this filter.
     pub principal: Arc<str>,
     pub address: Option<IpAddr>,
     /// A number for comparing filters cheaply: two filters that exist at the same time and have the same version allow
