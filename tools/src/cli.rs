@@ -7,6 +7,7 @@ use crate::operations::{cluster, debug, explain, log, top};
 use crate::records::{consume, dlq, produce, trace};
 use crate::support::global_options::GlobalOptions;
 use crate::tables::{lock, table};
+use crate::topic_files::{apply, export};
 use crate::topics::{partition, schema, topic};
 use crate::transfers::{backup, bucket, link};
 use clap::error::{ContextKind, ContextValue, ErrorKind};
@@ -50,6 +51,16 @@ pub enum Command {
         raftline topic describe orders"
     )]
     Topic(topic::TopicCommand),
+    /// Create and update topics, ACLs, quotas and schemas from files.
+    #[command(after_help = "Examples:\n  \
+        raftline apply -f topics.yaml --dry-run\n  \
+        raftline apply -f topics/ -f acls.toml --remove-acls")]
+    Apply(apply::ApplyArgs),
+    /// Print the topics, ACLs, quotas and schemas as a file for `raftline apply`.
+    #[command(after_help = "Examples:\n  \
+        raftline export > cluster.yaml\n  \
+        raftline export --only topics,acls --format toml")]
+    Export(export::ExportArgs),
     /// Send lines from stdin as records.
     #[command(after_help = "Examples:\n  \
         seq 1000 | raftline produce events\n  \

@@ -16,6 +16,7 @@ pub mod operations;
 pub mod records;
 pub mod support;
 pub mod tables;
+pub mod topic_files;
 pub mod topics;
 pub mod transfers;
 
@@ -34,6 +35,7 @@ use support::global_options::GlobalOptions;
 use support::output::OutputFormat;
 use support::{failure, output, timeouts};
 use tables::{lock, table};
+use topic_files::{apply, export};
 use topics::partition::PartitionCommand;
 use topics::{partition, schema, topic};
 use tracing_subscriber::layer::SubscriberExt as _;
@@ -128,6 +130,12 @@ async fn dispatch(
         Command::Topic(command) => {
             run_bounded(&common, Box::pin(topic::run(&common, command))).await
         }
+        Command::Apply(args) => Box::pin(apply::run(&common, args))
+            .await
+            .map(|()| ExitCode::SUCCESS),
+        Command::Export(args) => Box::pin(export::run(&common, args))
+            .await
+            .map(|()| ExitCode::SUCCESS),
         Command::Produce(args) => produce::run(&common, *args)
             .await
             .map(|()| ExitCode::SUCCESS),

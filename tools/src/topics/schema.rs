@@ -2,7 +2,7 @@
 //! `produce --schema` and `consume --schema`.
 
 pub mod codec;
-mod incompatibility;
+pub(crate) mod incompatibility;
 
 use crate::support::failure::{Code, fail, failure};
 use crate::support::global_options::GlobalOptions;

@@ -46,6 +46,7 @@ mod tables;
 mod terminal;
 mod timeouts;
 mod topic_commands;
+mod topic_files;
 mod topic_restores;
 mod transactions;
 mod wording;

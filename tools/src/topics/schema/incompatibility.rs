@@ -18,7 +18,7 @@ pub(super) fn reword(mut error: AdminError, subject: &str) -> AdminError {
 
 /// Describes the registry's comma-separated `details`, with one line per cause. Details in an unknown format are shown
 /// unchanged.
-pub(super) fn describe(subject: &str, details: &str) -> String {
+pub(crate) fn describe(subject: &str, details: &str) -> String {
     // The text of the old schema follows its version, and may contain anything.
     let (reasons, rest) = details
         .split_once("{oldSchemaVersion: ")

@@ -1,0 +1,185 @@
+//! Fetches the parts of a cluster that the files name. Nothing else is read, so nothing else needs a permission.
+
+use super::desired::{Desired, referenced_subject};
+use crate::support::failure::{Code, require};
+use crate::support::partitions::destination;
+use crate::support::snapshot::ensure_formed;
+use raftline_client::descriptions::{ConfigEntry, SchemaText, SubjectSettings};
+use raftline_client::{Admin, ErrorCode, NodeId, SchemaName};
+use raftline_proto::access::{Acl, QuotaEntity, QuotaKind, QuotaRate};
+use raftline_shard::limits::FEATURE_LEVEL_MAX;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The cluster's side of a comparison with the files.
+#[derive(Debug, Default)]
+pub(super) struct ClusterState {
+    /// The number of brokers that accept new replicas.
+    pub(super) brokers: u32,
+    pub(super) feature_level: u32,
+    pub(super) topics: BTreeMap<String, TopicState>,
+    pub(super) acls: BTreeSet<Acl>,
+    /// Whether the brokers read groups from OAuth tokens.
+    pub(super) reads_groups: bool,
+    pub(super) quotas: BTreeMap<(QuotaEntity, QuotaKind), QuotaRate>,
+    pub(super) subjects: BTreeMap<String, SubjectState>,
+}
+
+/// An existing topic.
+#[derive(Debug)]
+pub(super) struct TopicState {
+    pub(super) partitions: u32,
+    pub(super) replicas: u32,
+    /// Every config, including those with a default value.
+    pub(super) configs: Vec<ConfigEntry>,
+    /// The link that copies the topic.
+    pub(super) link: Option<String>,
+}
+
+/// A subject, which may have no version yet.
+#[derive(Clone, Debug, Default)]
+pub(super) struct SubjectState {
+    pub(super) settings: SubjectSettings,
+    /// The versions that are not deleted, in ascending order.
+    pub(super) versions: Vec<u32>,
+    /// The schemas that the plan needs, by version.
+    pub(super) schemas: BTreeMap<u32, SchemaText>,
+}
+
+impl ClusterState {
+    pub(super) async fn fetch(admin: &Admin, desired: &Desired) -> anyhow::Result<Self> {
+        let metadata = admin.cluster(Vec::new()).await?;
+        ensure_formed(&metadata)?;
+
+        let uncordoned = metadata.brokers.iter().filter(|broker| !broker.cordoned);
+        let mut state = Self {
+            brokers: u32::try_from(uncordoned.count())?,
+            feature_level: FEATURE_LEVEL_MAX,
+            ..Self::default()
+        };
+
+        // A user who may not describe the cluster can still manage topics. Only the broker then checks the level.
+        if !desired.topics.is_empty()
+            && let Ok(status) = admin.node_status(NodeId(metadata.answering_node)).await
+        {
+            state.feature_level = status.feature_level;
+        }
+
+        for name in desired.topics.keys() {
+            if let Some(topic) = TopicState::fetch(admin, name).await? {
+                state.topics.insert(name.clone(), topic);
+            }
+        }
+
+        if !desired.principals.is_empty() {
+            let listing = admin.acls().await?;
+            state.reads_groups = listing.reads_groups;
+            state.acls.extend(listing.acls);
+        }
+
+        if !desired.quotas.is_empty() {
+            for quota in admin.quotas().await? {
+                if let Some(rate) = quota.rate {
+                    state.quotas.insert((quota.entity, quota.kind), rate);
+                }
+            }
+        }
+
+        if !desired.schemas.is_empty() {
+            state.subjects = fetch_subjects(admin, desired).await?;
+        }
+
+        Ok(state)
+    }
+}
+
+impl TopicState {
+    /// Describes a topic, or returns `None` if it does not exist.
+    pub(super) async fn fetch(admin: &Admin, name: &str) -> anyhow::Result<Option<Self>> {
+        let description = match admin.describe_topic(name).await {
+            Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {
+                return Ok(None);
+            }
+            result => result?,
+        };
+
+        // Without the permission, the broker leaves the configs out. A shorter retention would then go unnoticed.
+        require!(
+            description
+                .configs
+                .iter()
+                .any(|config| config.name == "retention.ms"),
+            Code::NotAuthorized,
+            "the configs of topic {name} are hidden: allow this user to describe-configs on the topic"
+        );
+
+        let partitions = description.topic.unwrap_or_default().partitions;
+        let replicas = partitions
+            .first()
+            .map_or(0, |first| destination(first).len());
+        Ok(Some(Self {
+            partitions: u32::try_from(partitions.len())?,
+            replicas: u32::try_from(replicas)?,
+            configs: description.configs,
+            link: description.link,
+        }))
+    }
+
+    /// Returns the value in effect of every config.
+    pub(super) fn values(&self) -> BTreeMap<String, String> {
+        self.configs
+            .iter()
+            .map(|config| (config.name.clone(), config.value.clone()))
+            .collect()
+    }
+}
+
+/// Fetches every version of the files' subjects, and the versions that they refer to, directly or not.
+async fn fetch_subjects(
+    admin: &Admin,
+    desired: &Desired,
+) -> anyhow::Result<BTreeMap<String, SubjectState>> {
+    let mut subjects: BTreeMap<String, SubjectState> = BTreeMap::new();
+    for subject in admin.subjects("", false).await? {
+        subjects.entry(subject.name).or_default().versions = subject.versions;
+    }
+
+    let mut needed: Vec<(String, u32)> = Vec::new();
+    for (name, schema) in &desired.schemas {
+        let subject = subjects.entry(name.clone()).or_default();
+        subject.settings = admin.describe_subject(name).await?;
+
+        for version in &subject.versions {
+            needed.push((name.clone(), *version));
+        }
+        for reference in &schema.source.references {
+            needed.push((referenced_subject(name, reference), reference.version));
+        }
+    }
+
+    while let Some((name, version)) = needed.pop() {
+        let subject = subjects.entry(name.clone()).or_default();
+        let version = match version {
+            0 => subject.versions.last().copied().unwrap_or(0),
+            version => version,
+        };
+        if version == 0 || subject.schemas.contains_key(&version) {
+            continue;
+        }
+
+        // The plan reports a missing version, unless the files are about to register it.
+        let schema = match admin
+            .schema(&SchemaName::Version(name.clone(), version))
+            .await
+        {
+            Err(error) if error.code() == Some(ErrorCode::SchemaNotFound) => continue,
+            result => result?.schema.unwrap_or_default(),
+        };
+
+        for reference in &schema.references {
+            needed.push((referenced_subject(&name, reference), reference.version));
+        }
+        subject.schemas.insert(version, schema);
+    }
+
+    Ok(subjects)
+}

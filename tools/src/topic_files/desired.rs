@@ -1,0 +1,98 @@
+//! The state that the files ask for, with the line of each part. Reading it makes every check that needs no cluster.
+
+mod access;
+mod schemas;
+mod topics;
+
+pub(super) use schemas::{Schema, referenced_subject};
+pub(super) use topics::{Topic, normal_value};
+
+use super::node::{Node, Place};
+use raftline_proto::access::{Acl, QuotaEntity, QuotaKind, QuotaRate};
+use std::collections::BTreeMap;
+use std::path::Path;
+
+/// The contents of all files.
+#[derive(Debug, Default)]
+pub(super) struct Desired {
+    pub(super) topics: BTreeMap<String, Topic>,
+    pub(super) acls: BTreeMap<Acl, Place>,
+    /// The principals that the files name, even with no ACL.
+    pub(super) principals: BTreeMap<String, Place>,
+    pub(super) quotas: BTreeMap<(QuotaEntity, QuotaKind), (QuotaRate, Place)>,
+    /// The schemas, by subject.
+    pub(super) schemas: BTreeMap<String, Schema>,
+}
+
+impl Desired {
+    /// Adds one document. The paths in it are relative to `folder`.
+    pub(super) fn add_document(&mut self, document: &Node, folder: &Path) -> anyhow::Result<()> {
+        if document.get("kind").is_some() {
+            return self.add_kubernetes_resource(document);
+        }
+
+        document.check_keys(&["topics", "acls", "quotas", "schemas"])?;
+        for entry in section(document, "topics")? {
+            entry.check_keys(&["name", "partitions", "replicas", "config"])?;
+            self.add_topic(entry.required("name")?, Some(entry))?;
+        }
+
+        for entry in section(document, "acls")? {
+            self.add_acls(entry)?;
+        }
+
+        for entry in section(document, "quotas")? {
+            self.add_quotas(entry)?;
+        }
+
+        for entry in section(document, "schemas")? {
+            self.add_schema(entry, folder)?;
+        }
+
+        Ok(())
+    }
+
+    /// Adds a Strimzi `KafkaTopic`, or a list of them as `kubectl get` prints it.
+    fn add_kubernetes_resource(&mut self, resource: &Node) -> anyhow::Result<()> {
+        let kind = resource.required("kind")?;
+        match kind.text()? {
+            "KafkaTopic" => self.add_kafka_topic(resource),
+            "List" | "KafkaTopicList" => {
+                for item in resource.required("items")?.list()? {
+                    self.add_kubernetes_resource(item)?;
+                }
+                Ok(())
+            }
+            // Skipping a `KafkaUser` would report success without its ACLs.
+            other => Err(kind.place.error(format!(
+                "the kind {other} is not supported, only KafkaTopic: move this resource to another file"
+            ))),
+        }
+    }
+
+    fn add_kafka_topic(&mut self, resource: &Node) -> anyhow::Result<()> {
+        resource.check_keys(&["apiVersion", "kind", "metadata", "spec", "status"])?;
+
+        let spec = resource.get("spec").filter(|spec| !spec.is_null());
+        if let Some(spec) = spec {
+            spec.check_keys(&["topicName", "partitions", "replicas", "config"])?;
+        }
+
+        let name = match spec.and_then(|spec| spec.get("topicName")) {
+            Some(name) => name,
+            None => resource.required("metadata")?.required("name")?,
+        };
+        self.add_topic(name, spec)
+    }
+}
+
+/// Returns the entries of a section, which may be missing or have no value.
+fn section<'a>(document: &'a Node, name: &str) -> anyhow::Result<&'a [Node]> {
+    match document.get(name) {
+        Some(section) if !section.is_null() => section.list(),
+        _ => Ok(&[]),
+    }
+}
+
+#[cfg(test)]
+pub(super) mod tests;

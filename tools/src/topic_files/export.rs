@@ -1,0 +1,233 @@
+//! `raftline export`: prints a cluster's topics, ACLs, quotas and schemas as a file for `raftline apply`.
+
+mod writer;
+
+use super::cluster_state::TopicState;
+use super::desired::{normal_value, referenced_subject};
+use super::files::Format;
+use crate::support::global_options::GlobalOptions;
+use crate::support::output::{OutputFormat, note, print};
+use crate::support::snapshot::ensure_formed;
+use clap::{Args, ValueEnum};
+use raftline_client::descriptions::TopicInfo;
+use raftline_client::{Admin, SchemaName};
+use raftline_proto::access::{EntityName, PatternType, Permission, QuotaEntity, ResourceType};
+use raftline_shard::controller::internal_topics::is_internal;
+use raftline_shard::topic_configs::machines::machine_of;
+use raftline_shard::topic_configs::tables::is_table;
+use serde_json::{Map, Value, json};
+use std::collections::BTreeMap;
+use writer::Entry;
+
+/// The options of `raftline export`.
+#[derive(Debug, Args)]
+pub struct ExportArgs {
+    /// The format of the file [default: YAML, or JSON with -o json].
+    #[arg(long, value_enum)]
+    format: Option<Format>,
+    /// Export only these sections, separated by commas.
+    #[arg(long, value_enum, value_name = "SECTION", value_delimiter = ',')]
+    only: Vec<Section>,
+}
+
+/// A section of a topic file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Section {
+    Topics,
+    Acls,
+    Quotas,
+    Schemas,
+}
+
+/// Prints the file, or nothing if a request fails. `--timeout` applies to each request.
+///
+/// # Errors
+/// A request fails, or a permission is missing.
+pub async fn run(common: &GlobalOptions, args: ExportArgs) -> anyhow::Result<()> {
+    let admin = common.client().await?.admin();
+    let metadata = admin.cluster(Vec::new()).await?;
+    ensure_formed(&metadata)?;
+
+    let mut sections = Vec::new();
+    for section in Section::value_variants() {
+        if !args.only.is_empty() && !args.only.contains(section) {
+            continue;
+        }
+
+        sections.push(match section {
+            Section::Topics => ("topics", topics(&admin, &metadata.topics).await?),
+            Section::Acls => ("acls", acls(&admin).await?),
+            Section::Quotas => ("quotas", quotas(&admin).await?),
+            Section::Schemas => ("schemas", schemas(&admin).await?),
+        });
+    }
+
+    let format = args.format.unwrap_or(match common.output {
+        OutputFormat::Text => Format::Yaml,
+        OutputFormat::Json => Format::Json,
+    });
+
+    let text = match format {
+        Format::Yaml => writer::yaml(&sections),
+        Format::Toml => writer::toml(&sections),
+        Format::Json if common.output == OutputFormat::Json => {
+            format!("{}\n", writer::json(&sections))
+        }
+        Format::Json => format!("{:#}\n", writer::json(&sections)),
+    };
+    Ok(print(&text)?)
+}
+
+async fn topics(admin: &Admin, listed: &[TopicInfo]) -> anyhow::Result<Vec<Entry>> {
+    let mut entries = Vec::new();
+    for TopicInfo { name, .. } in listed {
+        if is_internal(name) {
+            continue;
+        }
+
+        let Some(topic) = TopicState::fetch(admin, name).await? else {
+            continue;
+        };
+
+        let values = topic.values();
+        if is_table(&values) || machine_of(&values).is_some() || topic.link.is_some() {
+            note(&format!(
+                "note: skipped {name}: it is a table, a linked topic or the log of a state machine"
+            ));
+            continue;
+        }
+
+        let mut configs = Map::new();
+        for config in topic.configs.iter().filter(|config| !config.is_default) {
+            configs.insert(
+                config.name.clone(),
+                normal_value(&config.name, &config.value).into(),
+            );
+        }
+
+        let mut entry: Entry = vec![
+            ("name", json!(name)),
+            ("partitions", json!(topic.partitions)),
+            ("replicas", json!(topic.replicas)),
+        ];
+        if !configs.is_empty() {
+            entry.push(("config", Value::Object(configs)));
+        }
+        entries.push(entry);
+    }
+
+    Ok(entries)
+}
+
+async fn acls(admin: &Admin) -> anyhow::Result<Vec<Entry>> {
+    let mut grouped: BTreeMap<_, Vec<&str>> = BTreeMap::new();
+    for acl in admin.acls().await?.acls {
+        let key = (acl.principal, acl.pattern, acl.permission, acl.hosts);
+        grouped.entry(key).or_default().push(acl.operation.name());
+    }
+
+    let mut entries = Vec::new();
+    for ((principal, pattern, permission, hosts), operations) in grouped {
+        let resource = if pattern.resource_type == ResourceType::Cluster {
+            "cluster".to_owned()
+        } else {
+            format!("{}:{}", pattern.resource_type, pattern.name)
+        };
+
+        let mut entry: Entry = vec![
+            ("principal", json!(principal)),
+            ("operations", json!(operations)),
+            ("resources", json!([resource])),
+        ];
+        if pattern.pattern_type != PatternType::Literal {
+            entry.push(("pattern", json!(pattern.pattern_type.name())));
+        }
+        if permission != Permission::Allow {
+            entry.push(("permission", json!(permission.name())));
+        }
+        if hosts.range().is_some() {
+            entry.push(("hosts", json!([hosts.as_str()])));
+        }
+        entries.push(entry);
+    }
+
+    Ok(entries)
+}
+
+async fn quotas(admin: &Admin) -> anyhow::Result<Vec<Entry>> {
+    let mut rates: BTreeMap<QuotaEntity, Entry> = BTreeMap::new();
+    for quota in admin.quotas().await? {
+        if let Some(rate) = quota.rate {
+            let field = (quota.kind.name(), json!(rate.get().to_string()));
+            rates.entry(quota.entity).or_default().push(field);
+        }
+    }
+
+    let mut entries = Vec::new();
+    for (entity, fields) in rates {
+        let mut entry = Entry::new();
+        let mut defaults = Vec::new();
+        for (entity_type, name) in entity.parts() {
+            match name {
+                EntityName::Named(name) => {
+                    entry.push((entity_type, Value::String(name.to_string())))
+                }
+                EntityName::Default => defaults.push(entity_type),
+            }
+        }
+
+        if !defaults.is_empty() {
+            entry.push(("default", json!(defaults)));
+        }
+        entry.extend(fields);
+        entries.push(entry);
+    }
+
+    Ok(entries)
+}
+
+/// Lists the latest schema of each subject.
+async fn schemas(admin: &Admin) -> anyhow::Result<Vec<Entry>> {
+    let mut latest: BTreeMap<String, u32> = BTreeMap::new();
+    for subject in admin.subjects("", false).await? {
+        if let Some(version) = subject.versions.last() {
+            latest.insert(subject.name, *version);
+        }
+    }
+
+    let mut entries = Vec::new();
+    for (subject, version) in &latest {
+        let settings = admin.describe_subject(subject).await?;
+        let name = SchemaName::Version(subject.clone(), *version);
+        let schema = admin.schema(&name).await?.schema.unwrap_or_default();
+
+        // Another cluster numbers the versions differently, so a reference to a latest version has no number.
+        let mut references = Vec::new();
+        for reference in &schema.references {
+            let mut fields = json!({ "name": reference.name, "subject": reference.subject });
+            if latest.get(&referenced_subject(subject, reference)) != Some(&reference.version) {
+                fields["version"] = json!(reference.version);
+                note(&format!(
+                    "warning: {subject} refers to version {} of {}, which the export does not contain",
+                    reference.version, reference.subject
+                ));
+            }
+            references.push(fields);
+        }
+
+        let mut entry: Entry = vec![
+            ("subject", json!(subject)),
+            ("type", json!(schema.language.to_ascii_lowercase())),
+        ];
+        if settings.own_compatibility {
+            entry.push(("compatibility", json!(settings.compatibility)));
+        }
+        if !references.is_empty() {
+            entry.push(("references", Value::Array(references)));
+        }
+        entry.push(("schema", json!(schema.text)));
+        entries.push(entry);
+    }
+
+    Ok(entries)
+}

@@ -1,0 +1,123 @@
+//! Compares the files with a cluster, and lists the changes in the order in which to make them. Planning does no I/O.
+
+mod access;
+mod controller_check;
+mod schemas;
+mod topics;
+
+use super::cluster_state::ClusterState;
+use super::desired::Desired;
+use super::node::Place;
+use raftline_client::NewTopic;
+use raftline_client::descriptions::{Quota, SchemaText, SubjectChange};
+use raftline_proto::access::Acl;
+use std::collections::BTreeMap;
+
+/// The changes that make a cluster match the files.
+#[derive(Debug, Default)]
+pub(super) struct Plan {
+    pub(super) changes: Vec<Change>,
+    pub(super) warnings: Vec<String>,
+}
+
+/// One change, with the line that asks for it.
+#[derive(Debug)]
+pub(super) struct Change {
+    pub(super) place: Place,
+    pub(super) action: Action,
+    pub(super) description: String,
+}
+
+/// The request that makes a change. None deletes a topic, a partition, a quota or a schema.
+#[derive(Debug)]
+pub(super) enum Action {
+    SetCompatibility(SubjectChange),
+    RegisterSchema {
+        subject: String,
+        schema: SchemaText,
+        /// False if the schema depends on an earlier change, which the registry's own check cannot see yet.
+        can_registry_check: bool,
+    },
+    CreateTopic(NewTopic),
+    AlterTopic {
+        name: String,
+        configs: BTreeMap<String, String>,
+        deletes_records: bool,
+    },
+    AddPartitions {
+        name: String,
+        total: u32,
+    },
+    SetQuota(Quota),
+    CreateAcl(Acl),
+    RemoveAcl(Acl),
+}
+
+impl Plan {
+    /// Plans the changes, or fails with the line that the cluster cannot match. The plan includes the changes that need
+    /// a flag.
+    ///
+    /// Schemas come first, so that a topic that validates records has its schema from the start. ACLs come last,
+    /// because they can take permissions from the user who applies them.
+    pub(super) fn new(desired: &Desired, cluster: &ClusterState) -> anyhow::Result<Self> {
+        let mut plan = Self::default();
+        plan.add_schemas(desired, cluster)?;
+
+        for (name, topic) in &desired.topics {
+            plan.add_topic(name, topic, cluster)?;
+        }
+
+        plan.add_quotas(desired, cluster);
+        plan.add_acls(desired, cluster)?;
+        Ok(plan)
+    }
+
+    fn push(&mut self, place: &Place, action: Action, description: String) {
+        self.changes.push(Change {
+            place: place.clone(),
+            action,
+            description,
+        });
+    }
+}
+
+impl Action {
+    /// Returns the name that scripts see in the JSON output.
+    pub(super) const fn name(&self) -> &'static str {
+        match self {
+            Self::SetCompatibility(_) => "set_compatibility",
+            Self::RegisterSchema { .. } => "register_schema",
+            Self::CreateTopic(_) => "create_topic",
+            Self::AlterTopic { .. } => "alter_topic",
+            Self::AddPartitions { .. } => "add_partitions",
+            Self::SetQuota(_) => "set_quota",
+            Self::CreateAcl(_) => "create_acl",
+            Self::RemoveAcl(_) => "remove_acl",
+        }
+    }
+
+    /// Returns the subject, topic, quota entity or principal that changes.
+    pub(super) fn target(&self) -> String {
+        match self {
+            Self::SetCompatibility(change) => change.subject.clone(),
+            Self::RegisterSchema { subject, .. } => subject.clone(),
+            Self::CreateTopic(topic) => topic.name.clone(),
+            Self::AlterTopic { name, .. } | Self::AddPartitions { name, .. } => name.clone(),
+            Self::SetQuota(quota) => quota.entity.to_string(),
+            Self::CreateAcl(acl) | Self::RemoveAcl(acl) => acl.principal.clone(),
+        }
+    }
+
+    pub(super) const fn deletes_records(&self) -> bool {
+        matches!(
+            self,
+            Self::AlterTopic {
+                deletes_records: true,
+                ..
+            }
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests;
