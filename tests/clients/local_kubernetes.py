@@ -164,11 +164,14 @@ class Pod:
             self.volumes[volume["name"]] = directory
 
     def project(self, directory: pathlib.Path, volume: Object) -> None:
-        """Writes a Secret or downward API volume with the kubelet's layout and modes."""
+        """Writes a Secret, ConfigMap or downward API volume with the kubelet's layout and modes."""
         if source := volume.get("secret"):
             data = self.cluster.get(f"{CORE}/secrets/{source['secretName']}")["data"]
             items = source.get("items", [{"key": key, "path": key} for key in data])
             files = {item["path"]: base64.b64decode(data[item["key"]]) for item in items}
+        elif source := volume.get("configMap"):
+            data = self.cluster.get(f"{CORE}/configmaps/{source['name']}")["data"]
+            files = {name: text.encode() for name, text in data.items()}
         else:
             source = volume["downwardAPI"]
             files = {item["path"]: self.field(item["fieldRef"]).encode() for item in source["items"]}

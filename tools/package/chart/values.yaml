@@ -111,6 +111,15 @@ monitoring:
   # With SASL: a Secret with the username and password of a user that may describe the cluster.
   basicAuthSecretName: ""
 
+# Runs `raftline apply` after each installation, upgrade and rollback. See docs/apply.md.
+apply:
+  # A ConfigMap with files of topics, ACLs, quotas and schemas.
+  configMapName: ""
+  # Removes the ACLs that the files do not list, for the principals that they name.
+  removeAcls: false
+  # Allows config changes that can delete records, such as a shorter retention.
+  allowRecordDeletion: false
+
 hooks:
   # How long a hook waits for the brokers to start. Moving replicas is limited only by Helm's --timeout.
   waitSeconds: 600

@@ -1,6 +1,6 @@
 {{- /*
 The Job "drain" removes brokers before their pods are deleted. The Job "fill" waits for the brokers, moves replicas to new
-ones, and imports the users.
+ones, imports the users, and applies the topic files.
 
 An upgrade that is known not to shrink the cluster skips "drain", so that it can repair a cluster that is down. A rollback
 always runs it, because Helm replays the hooks that were rendered for the old revision.
@@ -26,6 +26,23 @@ always runs it, because Helm replays the hooks that were rendered for the old re
 {{- $mounts = append $mounts (dict "name" $volume "mountPath" (printf "/etc/raftline/%s" $volume) "readOnly" true) }}
 {{- end }}
 {{- end }}
+{{- /* The containers run in this order. `--reuse-values` from an older chart leaves `apply` unset. */}}
+{{- $steps := list (dict "name" "scale" "command" (eq $job "drain" | ternary (append $scale "--remove-only") $scale)) }}
+{{- if $importsUsers }}
+{{- $steps = append $steps (dict "name" "users" "command" (list "raftline" "user" "import" "/etc/raftline/users" "--timeout" "60")) }}
+{{- end }}
+{{- if and (eq $job "fill") ($.Values.apply).configMapName }}
+{{- $apply := list "raftline" "apply" "-f" "/etc/raftline/apply" "--timeout" "60" }}
+{{- if $.Values.apply.removeAcls }}
+{{- $apply = append $apply "--remove-acls" }}
+{{- end }}
+{{- if $.Values.apply.allowRecordDeletion }}
+{{- $apply = append $apply "--allow-record-deletion" }}
+{{- end }}
+{{- $steps = append $steps (dict "name" "apply" "command" $apply) }}
+{{- $volumes = append $volumes (dict "name" "apply" "configMap" (dict "name" $.Values.apply.configMapName)) }}
+{{- $mounts = append $mounts (dict "name" "apply" "mountPath" "/etc/raftline/apply" "readOnly" true) }}
+{{- end }}
 ---
 apiVersion: batch/v1
 kind: Job
@@ -47,18 +64,15 @@ spec:
     spec:
       {{- include "raftline.pod" $ | nindent 6 }}
       restartPolicy: Never
-      {{ empty $importsUsers | ternary "containers" "initContainers" }}:
-        - name: scale
-          {{- include "raftline.container" $ | nindent 10 }}
-          command: {{ eq $job "drain" | ternary (append $scale "--remove-only") $scale | toJson }}
-          env: {{- include "raftline.cliEnv" $ | nindent 12 }}
-          resources: {{ toJson $.Values.hooks.resources }}
-          volumeMounts: {{ toJson $mounts }}
-      {{- if $importsUsers }}
+      {{- range $index, $step := $steps }}
+      {{- if eq (add1 $index | int) (len $steps) }}
       containers:
-        - name: users
+      {{- else if eq $index 0 }}
+      initContainers:
+      {{- end }}
+        - name: {{ $step.name }}
           {{- include "raftline.container" $ | nindent 10 }}
-          command: [raftline, user, import, /etc/raftline/users, --timeout, "60"]
+          command: {{ toJson $step.command }}
           env: {{- include "raftline.cliEnv" $ | nindent 12 }}
           resources: {{ toJson $.Values.hooks.resources }}
           volumeMounts: {{ toJson $mounts }}
