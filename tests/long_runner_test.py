@@ -181,6 +181,14 @@ class FakeSteps(unittest.TestCase):
             self.assertEqual(self.selected("--resume"), ["hangs", "last"])
             self.assertEqual(self.selected("--failed"), ["hangs", "last"])
 
+    def test_a_second_pass_is_refused(self):
+        self.define(step("hangs", HANG), step("other"))
+        self.start("hangs")
+        self.wait_until((self.target / "child").exists)
+
+        self.assertIn("another pass", self.long("other", status=1))
+        self.assertEqual(self.selected("other"), ["other"])
+
     def test_a_failure_is_shown_recorded_and_repeated(self):
         self.define(step("good"), step("bad", "echo the cause; test -e $target/fixed"), step("unselected"))
         output = self.long("good", "bad", status=1)
