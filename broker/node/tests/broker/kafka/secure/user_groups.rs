@@ -4,7 +4,7 @@ use super::tables::RedisConnection;
 use super::{READS_GROUPS, SecuredBroker, with_header};
 use crate::common::batch;
 use crate::common::cluster::Cluster;
-use crate::kafka::client::Connection;
+use crate::kafka::client::{Connection, fetch, only_fetched};
 use raftline_broker::clock::Clock;
 use raftline_proto::access::Permission::{Allow, Deny};
 use raftline_proto::api;
@@ -144,8 +144,11 @@ async fn reauthentication_replaces_the_groups_of_a_kafka_connection() {
     let secured = SecuredBroker::start(READS_GROUPS).await;
     secured.grant(Allow, "Group:eng", "all topic:t").await;
     let mut connection = secured.connect_with(&secured.member("ann", &["eng"])).await;
+
+    // A connection keeps the permission checks of its previous fetch, but only if both fetches may wait.
+    let request = fetch("t", &[(0, 0, i32::MAX)]).with_max_wait_ms(1);
     eventually_async("the partition's leader", async || {
-        connection.fetch(11, "t", 0, 0).await.error_code == 0
+        only_fetched(connection.ask(11, &request).await).error_code == 0
     })
     .await;
 
@@ -153,8 +156,7 @@ async fn reauthentication_replaces_the_groups_of_a_kafka_connection() {
         let bearer = secured.member("ann", &[group]);
         assert_eq!(connection.log_in_with_token(&bearer).await.error_code, 0);
 
-        // The connection keeps the permission checks of its previous fetch.
-        let fetched = connection.fetch(11, "t", 0, 0).await;
+        let fetched = only_fetched(connection.ask(11, &request).await);
         let produced = connection.produce(9, "t", 0, batch(0, &["a"])).await;
         assert_eq!([fetched.error_code, produced.error_code], [expected; 2]);
     }
