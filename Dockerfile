@@ -9,7 +9,7 @@ RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,targe
 # The development image: docker build --target dev -t raftline-dev .
 FROM build AS build-dev
 RUN apt-get update -q && apt-get install -y -q --no-install-recommends busybox-static && \
-    image=$(tools/package/dev-image /image/bin/raftline) && cp -r "$image" /dev-image
+    image=$(tools/package/dev-image /image/bin/raftline) && cp -a "$image" /dev-image
 
 FROM scratch AS dev
 COPY --from=build-dev /dev-image/root /
