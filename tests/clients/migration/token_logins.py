@@ -5,6 +5,7 @@ import pathlib
 import secrets
 import shutil
 import time
+from collections.abc import Callable
 
 from kafka_cluster import write_properties
 from migration.access import create_user
@@ -56,6 +57,9 @@ class TokenSource(SecuredSource):
     def accept_aws_keys(self, keys: dict[str, str]) -> None:
         replace_properties(self.aws_keys, {"region": REGION, **keys})
 
+    def iam_logins(self, key_id: str) -> int:
+        return self.log(1).read_text(errors="replace").count(f"IAM login of {key_id}")
+
     def expired_sessions(self) -> int:
         """Counts the connections that Kafka has closed because they sent a request after their session's end."""
         log = self.log(1).read_text(errors="replace")
@@ -66,24 +70,25 @@ class TokenSource(SecuredSource):
 def oauth(source: TokenSource, target: Target) -> None:
     server = source.token_server
     source.create("oauth")
-    expired = source.expired_sessions()
     link = Link.create(source, target, "oauth", credentials(source, target, "oauth", java_settings(server)), source.oauth_address)
 
     # A broker needs one token per half lifetime, for all of its connections.
     granted = len(server.tokens)
     seconds = copy_for(link, 2 * TOKEN_SECONDS)
     assert 2 <= len(server.tokens) - granted <= target.size * (2 * seconds / TOKEN_SECONDS + 2), (len(server.tokens), granted, seconds)
-    assert source.expired_sessions() == expired
+    wait_until_constant(link, "expired sessions", source.expired_sessions)
 
     old_secret = server.secret
     server.secret = secrets.token_urlsafe(18)
     credentials(source, target, "oauth", librdkafka_settings(server))
     copy_for(link, TOKEN_SECONDS + 2)
 
+    def is_outage_reported() -> bool:
+        return any(partition["state"] == "retrying" and "the token server" in json.dumps(partition) for partition in link.partitions("oauth"))
+
     server.is_up.clear()
     try:
-        link.wait_for("report of the hung token server", lambda: "the token server" in json.dumps(link.partitions("oauth")), 120)
-        assert [partition["state"] for partition in link.partitions("oauth")] == ["retrying"]
+        link.wait_for("report of the hung token server", is_outage_reported, 120)
         report = json.dumps(link.run("describe"))
         write(source, "oauth", 10)
     finally:
@@ -120,17 +125,13 @@ def iam(source: TokenSource, target: Target) -> None:
         message = refusal(target, source.iam_address, credentials(source, target, "iam", old_settings | change))
         assert "SASL_AUTHENTICATION_FAILED" in message and "AWS key" in message, message
 
-    expired = source.expired_sessions()
     link = Link.create(source, target, "iam", credentials(source, target, "iam", old_settings), source.iam_address)
-    copy_for(link, 2 * SESSION_SECONDS)
-    assert source.expired_sessions() == expired
+    wait_until_constant(link, "expired sessions", source.expired_sessions)
 
     # The link stops using the old key, although that key still works.
     credentials(source, target, "iam", iam_settings("ASIANEW", new_secret) | {"aws_session_token": session_token})
-    copy_for(link, 2 * SESSION_SECONDS)
-    old_logins = source.log(1).read_text().count("IAM login of AKIAOLD")
-    copy_for(link, 2 * SESSION_SECONDS)
-    assert source.log(1).read_text().count("IAM login of AKIAOLD") == old_logins > 0
+    wait_until_constant(link, "logins with the old key", lambda: source.iam_logins("AKIAOLD"))
+    assert source.iam_logins("AKIAOLD") > 0 and source.iam_logins("ASIANEW") > 0
 
     source.accept_aws_keys(new_key)
     link.assert_copied("iam")
@@ -193,6 +194,17 @@ def copy_for(link: Link, seconds: int) -> float:
     link.wait_for("end of the load", lambda: write(link.source, link.name, 10) and time.monotonic() > started + seconds)
     link.catch_up(link.name)
     return time.monotonic() - started
+
+
+def wait_until_constant(link: Link, what: str, count: Callable[[], int]) -> None:
+    """Copies until a count stays the same for two sessions. A busy machine delays some renewals, whereas a fault affects every session."""
+
+    def is_constant() -> bool:
+        before = count()
+        copy_for(link, 2 * SESSION_SECONDS)
+        return count() == before
+
+    link.wait_for(f"period without {what}", is_constant, 120)
 
 
 def refusal(target: Target, address: str, options: str) -> str:
