@@ -408,7 +408,8 @@ impl Database {
             self.count_indexing(&change.cell);
         }
 
-        if matches!(change.cause, Cause::Expiry) {
+        // A step that names an expired key twice also deletes it twice.
+        if existed && matches!(change.cause, Cause::Expiry) {
             self.notify(KeyEvent::expired(change.cell.clone()));
         }
 

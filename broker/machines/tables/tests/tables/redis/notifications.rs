@@ -90,7 +90,7 @@ fn a_key_expires_once_whether_or_not_a_client_reads_it() {
     leader.execute(command("SET unread 1 PX 100"));
     leader.now.wall.0 += 100;
 
-    leader.execute(command("GET read"));
+    leader.execute(command("MGET read read"));
     assert_eq!(events(&mut leader, &mut feed), "expired read");
 
     pass(&mut leader, Duration::from_millis(100));
