@@ -169,6 +169,10 @@ async fn quotas(admin: &Admin) -> anyhow::Result<Vec<Entry>> {
         let mut defaults = Vec::new();
         for (entity_type, name) in entity.parts() {
             match name {
+                // `apply` removes one such prefix.
+                EntityName::Named(name) if entity_type == "user" && name.starts_with("User:") => {
+                    entry.push((entity_type, Value::String(format!("User:{name}"))));
+                }
                 EntityName::Named(name) => {
                     entry.push((entity_type, Value::String(name.to_string())))
                 }

@@ -180,7 +180,9 @@ fn an_export_has_no_tables_or_passwords_and_keeps_odd_names() {
     run(&broker, "consume no --group readers --until-end");
 
     let odd = "a\"\\\n#: \u{1b}\u{202e}😀b";
-    let file = json!({ "quotas": [{ "client-id": odd, "consumer_byte_rate": 1 }] });
+    let file = json!({
+        "quotas": [{ "user": "User:User:bob", "client-id": odd, "consumer_byte_rate": 1 }]
+    });
     apply(&broker, &[], file.to_string());
 
     let exported = export(&broker);
@@ -235,6 +237,10 @@ fn a_user_needs_permissions_only_for_the_named_topics() {
     run(
         &broker,
         "acl create ann describe,alter-configs topic:hidden",
+    );
+    run(
+        &broker,
+        "acl create ann describe-configs topic:hidden --deny",
     );
     run(
         &broker,

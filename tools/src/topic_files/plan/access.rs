@@ -4,7 +4,7 @@ use super::{Action, Plan};
 use crate::topic_files::cluster_state::ClusterState;
 use crate::topic_files::desired::Desired;
 use raftline_client::descriptions::Quota;
-use raftline_proto::access::{Acl, PatternType, Permission, WILDCARD};
+use raftline_proto::access::{Acl, PatternType, Permission, ResourceType, WILDCARD};
 
 impl Plan {
     pub(super) fn add_quotas(&mut self, desired: &Desired, cluster: &ClusterState) {
@@ -88,5 +88,19 @@ fn check_effective(acl: &Acl, cluster: &ClusterState) -> Result<(), String> {
         ));
     }
 
+    // YAML joins list items into one text if a comma is missing or an item is indented too far.
+    if name.split([' ', ',']).skip(1).any(is_resource) {
+        return Err(format!(
+            "`{name}` would be matched as one name: make each resource an item of the list"
+        ));
+    }
+
     Ok(())
+}
+
+fn is_resource(text: &str) -> bool {
+    match text.split_once(':') {
+        Some((resource_type, _)) => resource_type.parse::<ResourceType>().is_ok(),
+        None => text == ResourceType::Cluster.name(),
+    }
 }

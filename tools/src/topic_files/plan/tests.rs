@@ -140,7 +140,10 @@ fn changes_that_can_delete_records_are_marked() {
             "remote.storage.enable: false, remote.log.delete.on.disable: true",
             true,
         ),
-        ("", "segment.bytes: 1MiB, max.message.bytes: 100", false),
+        ("", "segment.bytes: 1MiB", true),
+        (compact, "segment.ms: 1h", true),
+        ("retention.ms=-1", "segment.bytes: 1MiB", false),
+        ("", "segment.bytes: 1GiB, max.message.bytes: 100", false),
     ] {
         let yaml = format!("topics: [{{name: t, config: {{{after}}}}}]");
         let changes = plan(&yaml, &cluster(before)).unwrap().changes;
@@ -244,6 +247,10 @@ fn an_ineffective_acl_is_accepted_only_if_it_exists() {
         (
             "acls: [{principal: ann, operations: [read], resources: ['topic:a*']}]",
             "prefixed",
+        ),
+        (
+            "acls: [{principal: ann, operations: [read], resources: [topic:a topic:b]}]",
+            "as one name",
         ),
         (
             "acls: [{principal: 'user:ann', operations: [read], resources: [cluster]}]",

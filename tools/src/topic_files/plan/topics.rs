@@ -205,8 +205,6 @@ impl Plan {
 }
 
 /// Returns whether the new settings remove a record that the old ones keep, or remove it sooner.
-///
-/// A smaller segment does not count: it only lets retention keep closer to its limit.
 fn can_delete_records(before: &Settings, after: &Settings) -> bool {
     let retains_less = is_lower(before.retention_ms, after.retention_ms)
         || is_lower(before.retention_bytes, after.retention_bytes)
@@ -219,9 +217,15 @@ fn can_delete_records(before: &Settings, after: &Settings) -> bool {
         || after.dirty_ratio_millionths < before.dirty_ratio_millionths
         || after.delete_retention_ms < before.delete_retention_ms;
 
+    // Old records in the active segment are kept until it rolls.
+    let rolls_sooner =
+        after.segment_bytes < before.segment_bytes || after.segment_ms < before.segment_ms;
+    let removes_records =
+        after.retention_ms.is_some() || after.retention_bytes.is_some() || after.cleanup.compacts();
+
     let compacts_more = after.cleanup.compacts() && compacts_sooner;
     let discards_remote = after.discards_remote && !before.discards_remote;
-    retains_less || compacts_more || discards_remote
+    retains_less || compacts_more || discards_remote || (rolls_sooner && removes_records)
 }
 
 /// Compares two limits, of which `None` means no limit.
