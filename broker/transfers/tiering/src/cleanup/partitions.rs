@@ -71,7 +71,7 @@ impl Floor {
 /// were read. `live` is `None` for a deleted partition.
 ///
 /// # Errors
-/// Fails if a manifest or a page is unreadable.
+/// Fails if the bucket is unavailable, or a page of `live` is unreadable.
 pub async fn unused_objects<S: ChunkSource>(
     remote: &RemoteLog<'_, S>,
     mut objects: BTreeSet<ObjectId>,
@@ -94,9 +94,19 @@ pub async fn unused_objects<S: ChunkSource>(
     }
 
     for stored in &floor.manifests {
-        if !objects.is_empty() {
-            let manifest = remote.manifest(*stored).await?;
-            remove_named(remote, &manifest, &mut objects, &mut pages).await?;
+        if objects.is_empty() {
+            break;
+        }
+
+        let outcome = match remote.manifest(*stored).await {
+            Ok(manifest) => remove_named(remote, &manifest, &mut objects, &mut pages).await,
+            Err(error) => Err(error),
+        };
+
+        // An operator may put a damaged backup's manifest or page back. Neither names an object of a later revision.
+        if let Err(error) = outcome {
+            error.is_corruption()?;
+            objects.retain(|object| object.revision > stored.object.revision);
         }
     }
 

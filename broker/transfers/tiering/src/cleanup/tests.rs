@@ -186,6 +186,22 @@ fn the_last_consistent_backup_stays_and_keeps_only_its_own_objects() {
 }
 
 #[test]
+fn a_backup_without_its_manifest_keeps_only_the_objects_up_to_its_revision() {
+    let mut cluster = Cluster::new(100);
+    let named = cluster.upload();
+    cluster.back_up();
+    let manifest = FOLDER.key_of(cluster.object(ObjectKind::Manifest));
+    let keys = [named, cluster.upload(), cluster.upload()];
+    cluster.back_up();
+
+    assert!(cluster.has(&manifest));
+    complete(cluster.bucket.delete(&manifest)).unwrap();
+
+    assert_eq!(cluster.clean().unwrap().skipped_partitions, 0);
+    assert_eq!(keys.map(|key| cluster.has(&key)), [true, false, true]);
+}
+
+#[test]
 fn a_description_that_arrives_after_a_cleanup_is_no_backup() {
     let mut cluster = Cluster::new(100);
     cluster.upload();
