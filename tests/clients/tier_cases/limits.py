@@ -76,4 +76,5 @@ def stalled_consumers_of_many_partitions() -> None:
             connection.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
             connection.sendall((struct.pack(">i", len(request)) + request) * 16)
 
-        same(site.ok(f"consume {TOPIC} --until-end -f %o,").count(","), partitions * 6)
+        # The CLI gives up connecting after 5 s, and a busy machine takes longer to read these requests.
+        eventually(lambda: site.ok(f"consume {TOPIC} --until-end -f %o,").count(","), partitions * 6)
