@@ -1737,6 +1737,9 @@ pub struct ListAclsReply {
     /// Whether the responding broker enforces ACLs.
     #[prost(bool, tag = "3")]
     pub enforced: bool,
+    /// Whether the responding broker reads users' groups from OAuth tokens, so that `Group:NAME` ACLs can match.
+    #[prost(bool, tag = "4")]
+    pub reads_groups: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct AlterAclsRequest {
@@ -1758,6 +1761,9 @@ pub struct TestAclRequest {
     pub resource_type: i32,
     #[prost(string, tag = "5")]
     pub resource_name: ::prost::alloc::string::String,
+    /// The names of the user's groups, without `Group:`. At most 256.
+    #[prost(string, repeated, tag = "6")]
+    pub groups: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TestAclReply {
@@ -1774,6 +1780,9 @@ pub struct TestAclReply {
     /// Whether the responding broker enforces ACLs.
     #[prost(bool, tag = "5")]
     pub enforced: bool,
+    /// Whether the responding broker reads users' groups from OAuth tokens. If not, no client has the request's groups.
+    #[prost(bool, tag = "6")]
+    pub reads_groups: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Quota {

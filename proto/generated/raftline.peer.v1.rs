@@ -1384,6 +1384,7 @@ pub struct ConsumerHeartbeat {
     #[prost(bytes = "bytes", tag = "13")]
     pub fresh_id: ::prost::bytes::Bytes,
     /// The client's principal if ACLs are enforced: its regular expression matches only topics that it may describe.
+    /// From feature level 17, one line `Group:NAME` for each of the client's groups precedes the principal.
     #[prost(string, optional, tag = "14")]
     pub principal: ::core::option::Option<::prost::alloc::string::String>,
     /// The client's IP address, for ACLs that name hosts.

@@ -145,6 +145,24 @@ pub struct Commands {
     /// Whether an earlier attempt has shown that the first step is costly.
     #[prost(bool, tag = "11")]
     pub is_costly: bool,
+    /// Set if the client caches values. Since feature level 17.
+    #[prost(message, optional, tag = "12")]
+    pub tracker: ::core::option::Option<Tracker>,
+}
+/// A connection that has sent CLIENT TRACKING ON.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Tracker {
+    #[prost(uint64, tag = "1")]
+    pub feed: u64,
+    /// Differs from the ids of the feed's waiters.
+    #[prost(uint64, tag = "2")]
+    pub id: u64,
+    /// Whether the leader must report the next change of each key that the steps read.
+    #[prost(bool, tag = "3")]
+    pub tracks_reads: bool,
+    /// Whether the changes that the steps make are not reported to this connection.
+    #[prost(bool, tag = "4")]
+    pub ignores_own_writes: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Script {
@@ -203,6 +221,7 @@ pub struct FeedUpdate {
     /// Counts from 1, so that a repeated update is recognised.
     #[prost(uint64, tag = "2")]
     pub number: u64,
+    /// The ids of waiters and of trackers.
     #[prost(uint64, repeated, tag = "3")]
     pub departed_waiters: ::prost::alloc::vec::Vec<u64>,
     #[prost(message, repeated, tag = "4")]
@@ -228,7 +247,7 @@ pub struct FeedEvents {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FeedEvent {
-    #[prost(oneof = "feed_event::Event", tags = "1, 2, 3")]
+    #[prost(oneof = "feed_event::Event", tags = "1, 2, 3, 4")]
     pub event: ::core::option::Option<feed_event::Event>,
 }
 /// Nested message and enum types in `FeedEvent`.
@@ -243,7 +262,18 @@ pub mod feed_event {
         /// The subscription changes of the update with this number apply to all later publications.
         #[prost(uint64, tag = "3")]
         Updated(u64),
+        #[prost(message, tag = "4")]
+        Invalidation(super::Invalidation),
     }
+}
+/// Tells a tracker to drop a cached key. The leader no longer tracks that key for it.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Invalidation {
+    #[prost(uint64, tag = "1")]
+    pub tracker: u64,
+    /// Missing for all keys.
+    #[prost(bytes = "bytes", optional, tag = "2")]
+    pub key: ::core::option::Option<::prost::bytes::Bytes>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Publication {
