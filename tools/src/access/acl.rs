@@ -136,6 +136,9 @@ pub async fn run(common: &GlobalOptions, command: AclCommand) -> anyhow::Result<
                 .iter()
                 .map(|name| name.strip_prefix("Group:").unwrap_or(name).to_owned())
                 .collect();
+            if let Some(note) = groups_note(&user, &groups, &listed.acls) {
+                let _ = writeln!(std::io::stderr(), "note: {note}");
+            }
 
             let found = admin
                 .test_acl_with_groups(
@@ -170,6 +173,31 @@ pub async fn run(common: &GlobalOptions, command: AclCommand) -> anyhow::Result<
         &acls.iter().map(document).collect(),
     )?;
     Ok(ExitCode::SUCCESS)
+}
+
+/// Explains why a test with these groups may not show what happens to the real client.
+fn groups_note(user: &str, groups: &[String], acls: &[Acl]) -> Option<&'static str> {
+    let is_named = |group: &str| {
+        acls.iter()
+            .any(|acl| acl.principal.strip_prefix("Group:") == Some(group))
+    };
+
+    // The name of an LDAP group has commas, so they separate nothing.
+    if groups
+        .iter()
+        .any(|group| group.contains(',') && !is_named(group))
+    {
+        return Some("a comma is part of a group's name. For several groups, repeat --group");
+    }
+
+    let has_group_acls = acls.iter().any(|acl| acl.principal.starts_with("Group:"));
+    if has_group_acls && groups.is_empty() && !user.starts_with("Group:") {
+        return Some(
+            "the ACLs of groups were not considered. Add --group for each group in the user's token",
+        );
+    }
+
+    None
 }
 
 impl AclArgs {

@@ -508,6 +508,17 @@ fn acls_of_groups_are_created_tested_listed_and_deleted() {
         assert_eq!(verdict["acl"]["principal"].as_str(), deciding, "{client}");
     }
 
+    for (groups, note) in [
+        (&[][..], Some("Add --group")),
+        (&["--group", "eng,guests"], Some("repeat --group")),
+        (&["--group", "CN=guests,O=x"], None),
+    ] {
+        let test = [&["acl", "test", "ann", "read", "topic:t"][..], groups].concat();
+        let stderr = String::from_utf8(broker.run(&test, b"").stderr).unwrap();
+        assert_eq!(stderr.contains("--group"), note.is_some(), "{stderr}");
+        assert!(stderr.contains(note.unwrap_or_default()), "{stderr}");
+    }
+
     let listed = broker.line("acl list --user Group:eng");
     assert_eq!(listed.as_array().unwrap().len(), 1);
     assert_eq!(broker.line("acl delete Group:eng read topic:t"), listed);

@@ -339,7 +339,7 @@ impl Admission {
         resource: Resource<'_>,
     ) -> Result<(), Denial> {
         let principal = &request.principal;
-        let why = if can_erase_audit(operation, resource) {
+        let mut why = if can_erase_audit(operation, resource) {
             format!(
                 "{principal} needs two permissions, and lacks at least one: `{operation}` on {resource}, \
                  and `alter` on the cluster. An administrator can grant them with `raftline acl create`"
@@ -350,6 +350,13 @@ impl Admission {
                  it with `raftline acl create`"
             )
         };
+
+        if request.groups != UserGroups::default() {
+            why.push_str(
+                ", unless an ACL denies it to one of the token's groups. `raftline acl test --group` names the \
+                 deciding ACL",
+            );
+        }
 
         self.record_denial(request, (operation.name(), &resource.to_string()), why)
     }

@@ -113,6 +113,12 @@ async fn every_api_follows_the_groups_of_each_token() {
             redis_allows(&secured, &bearer).await,
         ];
         assert_eq!(found, [expected; 6], "{groups:?}");
+
+        if !expected {
+            let denial = secured.http(&bearer, PAGE, "").await;
+            let mentions_groups = denial.contains("one of the token's groups");
+            assert_eq!(mentions_groups, !groups.is_empty(), "{denial}");
+        }
     }
 
     secured.stop().await;
