@@ -25,7 +25,7 @@ pub struct ApplyArgs {
     /// A YAML, TOML or JSON file, a folder of them, or `-` for stdin. May be repeated.
     #[arg(long = "file", short, value_name = "FILE", required = true)]
     files: Vec<PathBuf>,
-    /// The format of stdin, and of files with another extension [default: YAML or JSON].
+    /// The format of stdin, and of files with another extension [default: guessed from the text].
     #[arg(long, value_enum)]
     format: Option<Format>,
     /// Check the files and print the plan, without changing anything.

@@ -61,6 +61,8 @@ pub(super) fn read(paths: &[PathBuf], format: Option<Format>) -> anyhow::Result<
 
         let guessed = if text.trim_start().starts_with('{') {
             Format::Json
+        } else if text.lines().any(|line| line.starts_with("[[")) {
+            Format::Toml
         } else {
             Format::Yaml
         };

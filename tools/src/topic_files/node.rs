@@ -91,7 +91,7 @@ impl Node {
 
     pub(super) fn list(&self) -> anyhow::Result<&[Self]> {
         let Content::List(items) = &self.content else {
-            return Err(self.mismatch("a list, such as [a, b]"));
+            return Err(self.mismatch("a list, such as [a, b] or TOML's [[topics]]"));
         };
 
         Ok(items)

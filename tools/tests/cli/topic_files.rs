@@ -70,7 +70,7 @@ fn every_format_applies_once_and_is_exported_again() {
         assert_eq!(again, json!({ "dry_run": false, "changes": [] }));
 
         let exported = broker.ok(&["export", "--format", format], b"");
-        assert!(apply(&broker, &["--format", format, "--remove-acls"], exported).is_empty());
+        assert!(apply(&broker, &["--remove-acls"], exported).is_empty());
     }
 
     let copy = Broker::start();
