@@ -308,7 +308,12 @@ pub fn unknown_variable_warnings() -> Vec<String> {
 #[must_use]
 pub fn ignored_kafka_variable_warnings(config: &Config) -> Vec<String> {
     let names = std::env::vars_os().map(|(name, _)| name.to_string_lossy().into_owned());
-    let line = |name: String| format!("{} is ignored", name.escape_debug());
+    let line = |name: String| {
+        format!(
+            "{} is ignored, because Raftline has no such option or another source sets it",
+            name.escape_debug()
+        )
+    };
 
     sources::kafka_variables::ignored(&config.values, names)
         .into_iter()

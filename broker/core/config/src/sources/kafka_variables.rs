@@ -168,7 +168,7 @@ impl Translation<'_> {
             if !has("broker") || !has("controller") {
                 let why = "Raftline has no separate controllers. Give every broker the roles broker,controller, list \
                            the brokers as the voters, and remove the controllers' containers";
-                return Err(roles.refusal("peer", why.to_owned()));
+                return Err(roles.refusal("kafka-variables", why.to_owned()));
             }
         }
 
