@@ -47,6 +47,8 @@ def running_proxy(cluster: Secured, issuer: Issuer) -> Iterator[str]:
         "--skip-provider-button",
         f"--http-address=127.0.0.1:{port}",
         f"--provider-ca-file={issuer.ca}",
+        # Without this, the issuer's CA would replace the system's for the broker too.
+        "--use-system-trust-store",
         "--cookie-secure=false",
     ]
     environment = {
