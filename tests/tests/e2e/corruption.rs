@@ -278,7 +278,12 @@ async fn a_corrupt_last_entry_is_resent_after_a_power_cut() {
 
         let state = read("state");
         let floors = read("floors");
-        story.produce(TOPIC, 1).await;
+
+        // A smaller entry may also go into the journal, whose replay would repair the damage.
+        let producer = story.client.producer(ProducerConfig::default());
+        let large = Record::to(TOPIC).value("-".repeat(200 << 10));
+        producer.send(large).await.unwrap().await.unwrap();
+
         eventually_async("the follower's disk to have it", async || {
             read("floors") != floors
         })
