@@ -378,11 +378,13 @@ async fn a_broker_with_a_corrupt_metadata_replica_reports_new_topics() {
     let segment = cluster
         .data_dir(coordinator)
         .join("groups/0/0000000000000001.segment");
-    let bytes = std::fs::read(&segment).expect("it is there");
-    let name = bytes
-        .windows(17)
-        .rposition(|window| window == b"while-it-was-away")
-        .expect("it is in the log");
+    let name = eventually_async("the entry to leave the journal", async || {
+        let bytes = std::fs::read(&segment).expect("it is there");
+        bytes
+            .windows(17)
+            .rposition(|window| window == b"while-it-was-away")
+    })
+    .await;
 
     let file = std::fs::OpenOptions::new()
         .write(true)

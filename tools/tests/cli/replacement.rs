@@ -555,8 +555,10 @@ fn corrupt_voteless_log_is_not_offered_for_recovery() {
     three.join(4, 1);
     three.until_done(&["partition", "move", "t/0", "--replicas", "1,4"]);
 
-    for line in ["first\n", "second\n", "third\n"] {
-        three.write("t", line);
+    // A smaller record may be only in the journal when its broker is killed.
+    let padding = "-".repeat(200 << 10);
+    for word in ["first", "second", "third"] {
+        three.write("t", &format!("{word}{padding}\n"));
     }
     for node in [4, 1] {
         three.kill(node);
