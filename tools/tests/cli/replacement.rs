@@ -130,6 +130,12 @@ fn a_disk_with_an_only_copy_is_replaced_once_the_loss_is_accepted() {
     assert_wording("replace --accept-loss", &without_numbers(&given_up));
 
     three.start_one(3, &[]);
+
+    // While t/0 elects a leader, `--all` selects it too, and then reports an incomplete recovery.
+    eventually("only the lost partition to lack a leader", || {
+        let plan = three.until_ok(&["partition", "recover", "--all", "--dry-run"]);
+        plan["partitions"].as_array().map(Vec::len) == Some(1)
+    });
     three.recover_one(&["partition", "recover", "--all"]);
     three.until_healthy();
     assert_eq!(three.numbers(), [1]);
@@ -527,6 +533,12 @@ fn replicas_corrupted_at_different_places_repair_each_other() {
     }
     until_all_hold(&three, 12);
 
+    // A restart moves the records from the journal into their segment files, where no replay repairs them.
+    for node in 1..=3 {
+        three.kill(node);
+        three.start_one(node, &[]);
+        three.until_healthy();
+    }
     for node in 1..=3 {
         three.kill(node);
     }
