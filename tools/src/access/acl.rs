@@ -1,10 +1,10 @@
 //! `raftline acl`: creates, lists, deletes and tests ACLs.
 
+use super::acl_mistakes::{PrincipalMistake, has_partial_wildcard, principal_mistake};
 use crate::support::failure::{Code, failure, require};
 use crate::support::global_options::GlobalOptions;
 use crate::support::output::table;
 use clap::{Args, Subcommand};
-use raftline_client::descriptions::AclListing;
 use raftline_proto::access::Resource;
 use raftline_proto::access::{
     Acl, AclFilter, CLUSTER_NAME, Hosts, Operation, PatternFilter, PatternType, Permission,
@@ -97,7 +97,7 @@ pub async fn run(common: &GlobalOptions, command: AclCommand) -> anyhow::Result<
     let mut acls = listed.acls.clone();
     match command {
         AclCommand::Create(args) => {
-            check_principal(&args.user, &listed)?;
+            check_principal(&args.user, listed.reads_groups)?;
             acls = args.acls()?;
             acls.iter().try_for_each(check_wildcard)?;
             admin.alter_acls(&acls, &[]).await?;
@@ -131,7 +131,7 @@ pub async fn run(common: &GlobalOptions, command: AclCommand) -> anyhow::Result<
             host,
             groups,
         } => {
-            check_principal(&user, &listed)?;
+            check_principal(&user, listed.reads_groups)?;
             let groups: Vec<String> = groups
                 .iter()
                 .map(|name| name.strip_prefix("Group:").unwrap_or(name).to_owned())
@@ -238,45 +238,37 @@ impl AclArgs {
     }
 }
 
-/// Rejects a resource name with a partial wildcard, such as `topic:orders*`. Such a name matches nothing, so a deny
-/// rule with it would look effective but deny nothing.
-fn check_wildcard(Acl { pattern, .. }: &Acl) -> anyhow::Result<()> {
-    let is_wildcard = pattern.name == "*" && pattern.pattern_type == PatternType::Literal;
+/// Rejects a resource name with a partial wildcard, such as `topic:orders*`.
+fn check_wildcard(acl: &Acl) -> anyhow::Result<()> {
     require!(
-        is_wildcard || !pattern.name.contains('*'),
+        !has_partial_wildcard(acl),
         Code::InvalidArgument,
         "`{}` would be matched literally, because * is a wildcard only on its own. To match all names, use * \
          alone. To match a prefix, leave out the * and add --prefixed",
-        pattern.name
+        acl.pattern.name
     );
     Ok(())
 }
 
 /// Rejects a principal that no client of this cluster can have, because its ACLs would have no effect.
-fn check_principal(principal: &str, listed: &AclListing) -> anyhow::Result<()> {
-    check_principal_type(principal)?;
-    require!(
-        listed.reads_groups || !principal.starts_with("Group:"),
-        Code::InvalidArgument,
-        "`{principal}` would match no client, because the brokers do not read groups from OAuth tokens. Start \
-         them with --oauth-groups-claim"
-    );
-    Ok(())
-}
+fn check_principal(principal: &str, reads_groups: bool) -> anyhow::Result<()> {
+    let message = match principal_mistake(principal, reads_groups) {
+        None => return Ok(()),
+        Some(PrincipalMistake::GroupWildcard) => {
+            "`Group:*` would match only a group that is named *. To match all users, use * alone"
+                .to_owned()
+        }
+        Some(PrincipalMistake::UnknownType) => format!(
+            "`{principal}` would match no client. Write NAME or User:NAME for a user, and Group:NAME for a group or \
+             role from OAuth tokens. If this is a user's name, write User:{principal}"
+        ),
+        Some(PrincipalMistake::GroupsNotRead) => format!(
+            "`{principal}` would match no client, because the brokers do not read groups from OAuth tokens. Start \
+             them with --oauth-groups-claim"
+        ),
+    };
 
-fn check_principal_type(principal: &str) -> anyhow::Result<()> {
-    require!(
-        principal != "Group:*",
-        Code::InvalidArgument,
-        "`Group:*` would match only a group that is named *. To match all users, use * alone"
-    );
-    require!(
-        principal.starts_with("User:") || principal.starts_with("Group:"),
-        Code::InvalidArgument,
-        "`{principal}` would match no client. Write NAME or User:NAME for a user, and Group:NAME for a group or \
-         role from OAuth tokens. If this is a user's name, write User:{principal}"
-    );
-    Ok(())
+    Err(failure!(Code::InvalidArgument, "{message}"))
 }
 
 const COLUMNS: [&str; 7] = [
@@ -355,7 +347,7 @@ mod tests {
     fn another_type_of_principal_never_becomes_a_user() {
         for text in ["Group:*", "group:eng", "Role:admin", "user:ann"] {
             assert_eq!(principal(text).unwrap(), text);
-            assert!(check_principal_type(text).is_err(), "{text}");
+            assert!(check_principal(text, true).is_err(), "{text}");
         }
     }
 
@@ -369,7 +361,7 @@ mod tests {
             ("system:serviceaccount:a", "User:system:serviceaccount:a"),
         ] {
             assert_eq!(principal(text).unwrap(), expected);
-            assert!(check_principal_type(expected).is_ok(), "{text}");
+            assert!(check_principal(expected, true).is_ok(), "{text}");
         }
     }
 }

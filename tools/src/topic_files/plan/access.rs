@@ -1,10 +1,11 @@
 //! Plans the changes to quotas and ACLs.
 
 use super::{Action, Plan};
+use crate::access::acl_mistakes::{PrincipalMistake, has_partial_wildcard, principal_mistake};
 use crate::topic_files::cluster_state::ClusterState;
 use crate::topic_files::desired::Desired;
 use raftline_client::descriptions::Quota;
-use raftline_proto::access::{Acl, PatternType, Permission, ResourceType, WILDCARD};
+use raftline_proto::access::{Acl, Permission, ResourceType};
 
 impl Plan {
     pub(super) fn add_quotas(&mut self, desired: &Desired, cluster: &ClusterState) {
@@ -66,22 +67,18 @@ impl Plan {
 /// Rejects a new ACL that would match nothing. Kafka's tools can store such ACLs, so an export may list existing ones.
 fn check_effective(acl: &Acl, cluster: &ClusterState) -> Result<(), String> {
     let principal = &acl.principal;
-    let is_group = principal.starts_with("Group:") && principal != "Group:*";
-    if is_group && !cluster.reads_groups {
-        return Err(format!(
-            "`{principal}` would match no client: start the brokers with --oauth-groups-claim"
-        ));
-    }
-
-    if !is_group && !principal.starts_with("User:") {
-        return Err(format!(
-            "`{principal}` would match no client: write User:NAME, Group:NAME, or User:* for all users"
-        ));
+    if let Some(mistake) = principal_mistake(principal, cluster.reads_groups) {
+        let advice = match mistake {
+            PrincipalMistake::GroupsNotRead => "start the brokers with --oauth-groups-claim",
+            PrincipalMistake::GroupWildcard | PrincipalMistake::UnknownType => {
+                "write User:NAME, Group:NAME, or User:* for all users"
+            }
+        };
+        return Err(format!("`{principal}` would match no client: {advice}"));
     }
 
     let name = &acl.pattern.name;
-    let is_wildcard = name == WILDCARD && acl.pattern.pattern_type == PatternType::Literal;
-    if name.contains('*') && !is_wildcard {
+    if has_partial_wildcard(acl) {
         return Err(format!(
             "`{name}` would be matched literally, because * is a wildcard only on its own. To match a prefix, leave \
              out the * and add `pattern: prefixed`"
