@@ -285,7 +285,9 @@ fn a_copy_of_the_data_directory_leaves_the_originals_bucket_alone() {
     }
     assert_eq!(files_below(bucket.path()), objects);
 
+    // The controller recognises the copy in its first survey of the brokers.
     copy.start_again(&bucket.flags());
+    copy.until_warning("bucket_unverified");
     assert!(
         copy.refused(&["bucket", "adopt"], b"")
             .contains("the original cluster has uploaded")
@@ -293,6 +295,7 @@ fn a_copy_of_the_data_directory_leaves_the_originals_bucket_alone() {
     copy.kill();
 
     copy.start_again(&own.flags());
+    copy.until_warning("bucket_unverified");
     copy.line("bucket adopt");
     copy.line("bucket clean");
     assert_eq!(copy.values("events"), "first");

@@ -172,10 +172,31 @@ impl Broker {
         log
     }
 
+    /// Retries `cluster health` until it succeeds, and returns its JSON. A partition is briefly leaderless after its
+    /// creation or its broker's start.
+    #[track_caller]
+    pub fn healthy_report(&self) -> Value {
+        let stdout = eventually("a healthy report", || {
+            let output = self.run(&["cluster", "health", "-o", "json"], b"");
+            if output.status.success() {
+                Ok(output.stdout)
+            } else {
+                Err(output)
+            }
+        });
+
+        serde_json::from_slice(&stdout).expect("one JSON document")
+    }
+
     /// Waits until `cluster health` reports a problem with this code, and returns the problem.
     pub fn until_problem(&self, code: &str) -> Value {
         eventually(code, || {
             let output = self.run(&["cluster", "health", "-o", "json"], b"");
+
+            // A starting broker may seem healthy before it has opened its replicas.
+            if output.status.success() {
+                return Err(output);
+            }
             assert_eq!(output.status.code(), Some(10), "{output:?}");
 
             let health: Value = serde_json::from_slice(&output.stdout).expect("one JSON document");

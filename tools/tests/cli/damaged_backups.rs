@@ -105,7 +105,7 @@ fn missing_objects_are_uploaded_again_or_named() {
 
     broker.line("topic delete-records events --before 1 --yes");
     broker.line("backup create");
-    let health = broker.line("cluster health");
+    let health = broker.healthy_report();
     assert!(warning(&health, "backup_damaged").is_err(), "{health}");
 }
 
@@ -254,7 +254,7 @@ fn the_old_clusters_folder_is_needed_until_no_backup_names_it() {
     new.line("backup create");
     new.line("backup configure --retention 0");
     new.line("bucket clean");
-    let health = new.line("cluster health");
+    let health = new.healthy_report();
     assert!(warning(&health, "inherited_objects").is_err(), "{health}");
 }
 

@@ -6,7 +6,7 @@ use crate::common::{console_request, error_message};
 use crate::wording::assert_wording;
 use raftline_tests::event;
 use raftline_wait::eventually;
-use serde_json::{Value, json};
+use serde_json::json;
 
 /// The topic's partition count. It is large enough for the test to notice if a broker logs one line per partition.
 const PARTITIONS: usize = 36;
@@ -225,12 +225,9 @@ fn health_warns_if_one_broker_leads_all_partitions() {
         });
     }
 
-    let (code, health) = three.run(&["cluster", "health"]);
-    assert_eq!(
-        (code, &health["healthy"]),
-        (Some(0), &Value::Bool(true)),
-        "{health}"
-    );
+    // Right after a transfer, the new leader may not have been announced yet.
+    let health = three.until_ok(&["cluster", "health"]);
+    assert_eq!(health["healthy"], true, "{health}");
 
     let warning = &health["warning_details"][0];
     assert_eq!(warning["code"], "uneven_leaders", "{health}");

@@ -79,7 +79,7 @@ fn a_stopped_link_is_a_warning_and_fails_over_only_with_confirmation() {
     run(&source, "topic delete orders");
 
     let warning = eventually("a warning", || {
-        let health = run(&target, "cluster health");
+        let health = target.healthy_report();
         let warnings = health["warning_details"].as_array().unwrap();
         warnings
             .iter()

@@ -111,7 +111,7 @@ impl Broker {
 
     /// Waits until the health has a warning with this code, and returns its message.
     pub fn until_warning(&self, code: &str) -> String {
-        eventually(code, || warning(&self.line("cluster health"), code))
+        eventually(code, || warning(&self.healthy_report(), code))
     }
 
     /// Starts a broker on the directory that `cluster restore` with these options writes. Also returns its report.

@@ -226,7 +226,7 @@ fn a_lock_in_a_misspelt_table_is_an_error() {
 #[test]
 fn health_warns_while_a_table_is_nearly_full() {
     let broker = Broker::start();
-    let warnings = || broker.json(&words("cluster health"), b"")["warning_details"].take();
+    let warnings = || broker.healthy_report()["warning_details"].take();
 
     broker.ok(&words("table create kv --quota 2KiB"), b"");
     broker.ok(&words("table put kv a"), &[b'x'; 1800]);
