@@ -117,6 +117,20 @@ impl Fixture {
         dir.join("0000000000000001.segment")
     }
 
+    /// Waits until the leader has written all records to its segment. Before that, it may serve them from memory, and
+    /// its later write would undo any damage to the file.
+    async fn wait_for_segment(&self) {
+        let last = format!("{} ---", RECORDS - 1);
+
+        eventually_async("the last record to reach the segment", async || {
+            let bytes = std::fs::read(self.segment()).expect("it is there");
+            bytes
+                .windows(last.len())
+                .any(|window| window == last.as_bytes())
+        })
+        .await;
+    }
+
     /// Asserts that the broker takes the corrupt replica offline, logs the damaged file's path, and keeps running. The
     /// replica must then be restored, and form a majority with one other replica.
     async fn assert_recovers(mut self) {
@@ -208,6 +222,8 @@ async fn a_replica_with_a_missing_directory_is_rebuilt() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_flipped_bit_on_a_running_leader_is_never_served() {
     let story = Fixture::begin("flipped").await;
+    story.wait_for_segment().await;
+
     let file = std::fs::OpenOptions::new()
         .read(true)
         .write(true)
@@ -226,6 +242,8 @@ async fn a_flipped_bit_on_a_running_leader_is_never_served() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_truncated_segment_does_not_crash_a_running_leader() {
     let story = Fixture::begin("shortened").await;
+    story.wait_for_segment().await;
+
     let file = std::fs::OpenOptions::new()
         .write(true)
         .open(story.segment())

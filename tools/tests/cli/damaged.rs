@@ -16,6 +16,9 @@ fn killed() -> (Broker, PathBuf) {
         broker.ok(&["produce", "t"], b"one\ntwo\n");
     }
 
+    // A smaller last batch may be only in the journal, whose replay would also repair its damage.
+    broker.append("t", &"-".repeat(200 << 10));
+
     let described = broker.json(&["topic", "describe", "t"], b"");
     let group = described["partitions"][0]["group"]
         .as_u64()

@@ -36,11 +36,14 @@ fn a_damaged_last_entry_is_replicated_again_and_leaves_only_a_warning() {
     let floors = directory.join("shard-0/floors");
     let mut written = Vec::new();
 
+    // A smaller record may go into the journal, whose replay would repair the damage.
+    let zeros = "0".repeat(200 << 10);
+
     // Broker 3 must be a follower whose acknowledgement has reached the leader. That can take a few attempts.
     let has_warned = (1_000_000..1_000_020).any(|number| {
         let synced_floors = std::fs::read(&floors).expect("readable");
         written.push(number);
-        three.write("t", &format!("{number}\n"));
+        three.write("t", &format!("{zeros}{number}\n"));
 
         let find_record =
             || find_in_files(&directory.join("groups/1"), number.to_string().as_bytes());

@@ -759,8 +759,10 @@ fn only_copy_is_not_truncated_when_its_floor_and_votes_are_lost() {
         "1",
     ]);
 
-    for line in ["first\n", "second\n"] {
-        three.write("one", line);
+    // A smaller record may be only in the journal when its broker is killed.
+    let padding = "-".repeat(200 << 10);
+    for word in ["first", "second"] {
+        three.write("one", &format!("{word}{padding}\n"));
     }
 
     let placed = three.run(&["partition", "list", "--topic", "one"]).1;
