@@ -2,7 +2,7 @@
 
 use crate::common::bucket::{Bucket, TIERED, copy_directory, warning, words};
 use crate::common::three::ThreeBrokers;
-use crate::common::{Broker, files_below};
+use crate::common::{Broker, eventually_contains, files_below};
 use raftline_wait::eventually;
 use serde_json::{Value, json};
 
@@ -34,6 +34,19 @@ fn until_uploads(cluster: &ThreeBrokers, field: &str, expected: u64) {
     eventually(field, || {
         let status = uploads(cluster);
         (status[field] == expected).then_some(()).ok_or(status)
+    });
+}
+
+/// Starts a copy, and tries to adopt the original's bucket at once, so that a request may precede the controller's
+/// first survey. Every attempt must fail, and the last one because of the original's uploads.
+fn assert_no_adoption_from_start(copy: &mut Broker, flags: &[&str]) {
+    copy.start_no_wait(flags);
+
+    eventually_contains("the original cluster has uploaded", || {
+        let output = copy.run(&["bucket", "adopt"], b"");
+        assert!(!output.status.success(), "{output:?}");
+
+        String::from_utf8_lossy(&output.stderr).into_owned()
     });
 }
 
@@ -285,17 +298,10 @@ fn a_copy_of_the_data_directory_leaves_the_originals_bucket_alone() {
     }
     assert_eq!(files_below(bucket.path()), objects);
 
-    // The controller recognises the copy in its first survey of the brokers.
-    copy.start_again(&bucket.flags());
-    copy.until_warning("bucket_unverified");
-    assert!(
-        copy.refused(&["bucket", "adopt"], b"")
-            .contains("the original cluster has uploaded")
-    );
+    assert_no_adoption_from_start(&mut copy, &bucket.flags());
     copy.kill();
 
     copy.start_again(&own.flags());
-    copy.until_warning("bucket_unverified");
     copy.line("bucket adopt");
     copy.line("bucket clean");
     assert_eq!(copy.values("events"), "first");
@@ -322,14 +328,11 @@ fn a_copy_does_not_adopt_a_bucket_with_a_later_topic() {
 
     let refusal = copy.refuses_to_start();
     let token = refusal.split("--adopt-copy-token ").nth(1).unwrap()[..8].to_owned();
-    copy.start_again(&[&bucket.flags()[..], &["--adopt-copy-token", &token]].concat());
-    copy.until_warning("bucket_unverified");
+    let flags = [&bucket.flags()[..], &["--adopt-copy-token", &token]].concat();
 
-    let refusal = copy.refused(&["bucket", "adopt"], b"");
-    assert!(
-        refusal.contains("the original cluster has uploaded"),
-        "{refusal}"
-    );
+    let markers = bucket.objects("marker");
+    assert_no_adoption_from_start(&mut copy, &flags);
+    assert_eq!(bucket.objects("marker"), markers);
 }
 
 #[test]

@@ -111,6 +111,10 @@ impl Host<'_> {
         let comparison = answers.compare(&memory.question.search);
         memory.question.search.is_adopting = false;
 
+        // This term may have had no survey yet, or only one that too few brokers answered. A copy would then pass for
+        // the original, adopt its bucket unchecked, and delete its newer objects.
+        memory.note_origin(&answers, self.now().monotonic);
+
         let refuse = |cause: String| {
             OperationError::Invalid(format!("the bucket was not adopted, because {cause}"))
         };
