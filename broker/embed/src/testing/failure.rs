@@ -33,6 +33,8 @@ pub enum FailureKind {
     Panic,
     /// The machine, its constructor or a codec returned an error.
     Error,
+    /// A persistent machine returned no checkpoint, or another one than it had to.
+    WrongCheckpoint,
 }
 
 /// The likely reason for a [`Failure`], judged by the history of the replica that showed it.
@@ -47,6 +49,16 @@ pub enum Cause {
     IncompleteSnapshot,
     /// A snapshot changed between its creation and its writing.
     SnapshotNotFrozen,
+    /// A persistent machine's results depend on the moments or the checkpoints of its commits.
+    CommitDependence,
+    /// A reopened directory held another state than that of its checkpoint's commit.
+    NonAtomicCommit,
+    /// A reopened directory lacked a committed checkpoint.
+    LostCheckpoint,
+    /// A directory had a checkpoint before its first commit.
+    StrayCheckpoint,
+    /// Another version of the machine misbehaved on this version's log or snapshots.
+    IncompatibleVersion,
 }
 
 /// The part of a [`Failure`] that a replica knows.
@@ -55,6 +67,14 @@ pub(super) struct Finding {
     pub kind: FailureKind,
     pub cause: Cause,
     pub detail: String,
+}
+
+impl Finding {
+    /// Puts the events that led to the finding before its detail.
+    pub fn after(mut self, events: &str) -> Self {
+        self.detail = format!("after {events}, {}", self.detail);
+        self
+    }
 }
 
 impl Failure {
@@ -121,6 +141,23 @@ impl fmt::Display for Cause {
             }
             Self::IncompleteSnapshot => "`snapshot` omits a part of the state, or `restore` does not load it",
             Self::SnapshotNotFrozen => "later commands change the snapshot. Give Snapshot::stream a copy or a frozen view",
+            Self::CommitDependence => {
+                "the results depend on the commits. Let `apply` and `query` read the uncommitted changes, and keep the \
+                 checkpoint out of the snapshot"
+            }
+            Self::NonAtomicCommit => {
+                "the directory's state is not that of its checkpoint. Store both in one transaction in `commit`, and \
+                 discard later changes, also on drop"
+            }
+            Self::LostCheckpoint => {
+                "`commit` does not store the checkpoint, `checkpoint` does not return it, or the constructor does not \
+                 keep the directory's files"
+            }
+            Self::StrayCheckpoint => "`restore` or the constructor stores a checkpoint. Only `commit` may store one",
+            Self::IncompatibleVersion => {
+                "the versions are not compatible. Keep the name and the effect of each command, add enum variants only at \
+                 the end, and keep reading old snapshots"
+            }
         })
     }
 }

@@ -68,12 +68,22 @@ impl History {
                 query = Some(Exchange { request, result });
             }
 
-            let snapshot_hash = hash(&replica.place.write(replica.freeze()?)?);
-            self.steps.push(Step {
+            let snapshot = replica.freeze()?;
+            let step = Step {
                 command,
                 query,
-                snapshot_hash,
-            });
+                snapshot_hash: hash(&replica.place.write(snapshot)?),
+            };
+
+            // The query came before the snapshot's commit, which must not have changed its answer.
+            if test.factory.commit.is_some() {
+                replica.check_answer(&step).map_err(|finding| Finding {
+                    cause: Cause::CommitDependence,
+                    ..finding
+                })?;
+            }
+
+            self.steps.push(step);
         }
 
         Ok(())

@@ -3,16 +3,27 @@
 use super::failure::{Cause, FailureKind, Finding};
 use super::history::{Step, hash};
 use crate::host::guarded;
-use crate::{Codec, EntryInfo, ReplicaInfo, Snapshot, StateMachine};
+use crate::{Codec, EntryInfo, PersistentMachine, ReplicaInfo, Snapshot, StateMachine};
 use raftline_applications::application::Fault;
 use std::io;
+use std::path::Path;
 
-pub(super) type Factory<M> = Box<dyn Fn(&ReplicaInfo) -> io::Result<M>>;
+/// The source of a test's machines.
+pub(super) struct Factory<M> {
+    constructor: Constructor<M>,
+    /// The method `commit`, if the machine is tested as a persistent one.
+    pub commit: Option<CommitMethod<M>>,
+}
+
+type Constructor<M> = Box<dyn Fn(&ReplicaInfo) -> io::Result<M>>;
+type CommitMethod<M> = fn(&mut M, &[u8]) -> io::Result<()>;
 
 pub(super) struct Replica<M> {
     machine: M,
     /// The owner of the machine's directory, which must be dropped after the machine.
     _info: ReplicaInfo,
+    commit: Option<CommitMethod<M>>,
+    needs_commit: bool,
     pub place: Place,
 }
 
@@ -23,37 +34,86 @@ pub(super) struct Place {
     pub cause: Cause,
 }
 
+impl<M> Factory<M> {
+    pub fn new(constructor: impl Fn(&ReplicaInfo) -> io::Result<M> + 'static) -> Self {
+        Self {
+            constructor: Box::new(constructor),
+            commit: None,
+        }
+    }
+}
+
+impl<M: PersistentMachine> Replica<M> {
+    pub fn checkpoint(&self) -> Result<Option<Vec<u8>>, Finding> {
+        self.place
+            .call("reading the checkpoint", || self.machine.checkpoint())
+    }
+}
+
 impl<M: StateMachine> Replica<M> {
+    /// Creates a replica that owns a new directory.
     pub fn start(factory: &Factory<M>, number: usize, cause: Cause) -> Result<Self, Finding> {
-        let place = Place { number, cause };
-        let info = ReplicaInfo::new("machine-test", &std::env::temp_dir());
-        let machine = place.call("creating the machine", || factory(&info))?;
+        let info = ReplicaInfo::new(GROUP, &std::env::temp_dir());
+        let mut replica = Self::create(factory, info, Place { number, cause })?;
+        replica.needs_commit = true;
+
+        Ok(replica)
+    }
+
+    /// Creates a replica in the caller's directory, which may hold an earlier replica's files.
+    pub fn open(factory: &Factory<M>, directory: &Path, place: Place) -> Result<Self, Finding> {
+        Self::create(factory, ReplicaInfo::at(GROUP, directory), place)
+    }
+
+    fn create(factory: &Factory<M>, info: ReplicaInfo, place: Place) -> Result<Self, Finding> {
+        let machine = place.call("creating the machine", || (factory.constructor)(&info))?;
 
         Ok(Self {
             machine,
             _info: info,
+            commit: factory.commit,
+            needs_commit: false,
             place,
         })
     }
 
-    /// Creates a replica from a snapshot of the first `number` commands.
-    pub fn restore(
-        factory: &Factory<M>,
-        number: usize,
-        mut snapshot: &[u8],
-    ) -> Result<Self, Finding> {
-        let mut replica = Self::start(factory, number, Cause::IncompleteSnapshot)?;
-        replica.place.call("restoring a snapshot", || {
-            replica.machine.restore(&mut snapshot)
+    /// Loads a snapshot into a new replica.
+    pub fn restore(mut self, mut snapshot: &[u8]) -> Result<Self, Finding> {
+        self.needs_commit = true;
+        self.place.call("restoring a snapshot", || {
+            self.machine.restore(&mut snapshot)
         })?;
 
-        Ok(replica)
+        Ok(self)
+    }
+
+    /// Commits a persistent machine, and does nothing for another.
+    pub fn commit(&mut self, checkpoint: &[u8]) -> Result<(), Finding> {
+        let Some(commit) = self.commit else {
+            return Ok(());
+        };
+
+        self.needs_commit = false;
+        self.place
+            .call("committing", || commit(&mut self.machine, checkpoint))
+    }
+
+    /// Commits if anything has changed, as a node does before a snapshot.
+    pub fn commit_changes(&mut self) -> Result<(), Finding> {
+        if self.needs_commit {
+            let checkpoint = self.place.number.to_le_bytes();
+            self.commit(&checkpoint)?;
+        }
+
+        Ok(())
     }
 
     pub fn apply(&mut self, entry: EntryInfo, command: &[u8]) -> Result<Vec<u8>, Finding> {
         let command = self
             .place
             .call("decoding the command", || M::Command::decode(command))?;
+
+        self.needs_commit = true;
         self.place.call("applying the command", || {
             transmit(&self.machine.apply(entry, command))
         })
@@ -67,7 +127,8 @@ impl<M: StateMachine> Replica<M> {
             .call("answering a query", || transmit(&self.machine.query(query)))
     }
 
-    pub fn freeze(&self) -> Result<Snapshot, Finding> {
+    pub fn freeze(&mut self) -> Result<Snapshot, Finding> {
+        self.commit_changes()?;
         self.place
             .call("taking a snapshot", || self.machine.snapshot())
     }
@@ -88,8 +149,8 @@ impl<M: StateMachine> Replica<M> {
         Ok(())
     }
 
-    /// Compares the answer and the snapshot with those of `step`, and returns the snapshot.
-    pub fn check_state(&self, step: &Step) -> Result<Vec<u8>, Finding> {
+    /// Compares the answer with that of `step`.
+    pub fn check_answer(&self, step: &Step) -> Result<(), Finding> {
         if let Some(query) = &step.query {
             let answer = self.query(&query.request)?;
             if answer != query.result {
@@ -98,7 +159,15 @@ impl<M: StateMachine> Replica<M> {
             }
         }
 
-        self.place.check_snapshot(self.freeze()?, step)
+        Ok(())
+    }
+
+    /// Compares the answer and the snapshot with those of `step`, and returns the snapshot.
+    pub fn check_state(&mut self, step: &Step) -> Result<Vec<u8>, Finding> {
+        self.check_answer(step)?;
+
+        let snapshot = self.freeze()?;
+        self.place.check_snapshot(snapshot, step)
     }
 
     /// Writes and compares a snapshot that was taken at an earlier step.
@@ -147,7 +216,7 @@ impl Place {
         Ok(bytes)
     }
 
-    fn finding(self, kind: FailureKind, detail: String) -> Finding {
+    pub fn finding(self, kind: FailureKind, detail: String) -> Finding {
         Finding {
             number: self.number,
             kind,
@@ -180,3 +249,6 @@ fn difference(expected: &[u8], found: &[u8]) -> String {
         excerpt(found)
     )
 }
+
+/// The name of the replicas' group.
+const GROUP: &str = "machine-test";

@@ -1,5 +1,8 @@
 //! Runs the kit on a correct machine, and on one machine for each common mistake.
 
+mod persistent;
+mod upgrades;
+
 use super::{Cause, Failure, FailureKind, MachineTest, Random, Report};
 use crate::{Codec, EntryInfo, Snapshot, StateMachine};
 use std::collections::HashMap;

@@ -23,9 +23,6 @@ pub(super) fn run<M: StateMachine>(
     random: Random,
 ) -> Result<Report, Finding> {
     let mut report = Report::default();
-    if steps.is_empty() {
-        return Ok(report);
-    }
 
     let start = || Replica::start(factory, 0, Cause::Nondeterminism);
     let mut steady = start()?;
@@ -41,6 +38,7 @@ pub(super) fn run<M: StateMachine>(
         if let Some(previous) = steps[..number].last() {
             let frozen = steady.freeze()?;
             steady.advance(step)?;
+            steady.commit_changes()?;
             steady.check_frozen(frozen, previous)?;
             report.commands += 1;
             report.snapshots += 1;
@@ -65,8 +63,17 @@ fn advance_and_restore<M: StateMachine>(
     replica.advance(step)?;
     let snapshot = replica.check_state(step)?;
 
-    *replica = Replica::restore(factory, replica.place.number, &snapshot)?;
+    *replica = restore(factory, replica.place.number, &snapshot)?;
     replica.check_state(step).map(drop)
+}
+
+/// Creates a replica from a snapshot of the first `number` commands.
+fn restore<M: StateMachine>(
+    factory: &Factory<M>,
+    number: usize,
+    snapshot: &[u8],
+) -> Result<Replica<M>, Finding> {
+    Replica::start(factory, number, Cause::IncompleteSnapshot)?.restore(snapshot)
 }
 
 /// Looks for a difference that needs no restore, before a snapshot is blamed. Two replicas of a nondeterministic machine
@@ -96,7 +103,7 @@ impl<M: StateMachine> CrashingReplica<M> {
         if self.random.one_in(20) {
             self.frozen = None;
             self.replica = match &self.written {
-                Some((number, snapshot)) => Replica::restore(factory, *number, snapshot)?,
+                Some((number, snapshot)) => restore(factory, *number, snapshot)?,
                 None => Replica::start(factory, 0, Cause::Nondeterminism)?,
             };
             report.crashes += 1;
