@@ -10,7 +10,7 @@ use raftline_tests::mutations;
 use toml::Table;
 
 /// Each crate's folder and layer. A crate may depend only on crates of lower layers.
-const LAYERS: [(&str, u8); 43] = [
+const LAYERS: [(&str, u8); 44] = [
     ("storage/platform", 0),
     ("tests/wait", 0),
     ("proto/model", 0),
@@ -53,6 +53,7 @@ const LAYERS: [(&str, u8); 43] = [
     ("broker/node", 13),
     ("broker/embed", 14),
     ("tests", 14),
+    ("broker/range-store", 15),
     ("tools", 15),
     ("benches", 15),
 ];
