@@ -31,6 +31,7 @@ mod operator_mistakes;
 mod protocol_mismatch;
 mod queue_commands;
 mod queues;
+mod range_store;
 mod record_times;
 mod recovery_procedures;
 mod released_data;

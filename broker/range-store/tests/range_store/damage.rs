@@ -1,0 +1,105 @@
+//! A deleted region, and a corrupt file.
+
+use crate::cluster::{Cluster, collect, pairs};
+use raftline_range_store::{Error, KeyRange, Options};
+use raftline_wait::eventually_async;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_deleted_region_is_a_gap_for_its_keys_only() {
+    let mut cluster = Cluster::start(1).await;
+    let store = cluster.open("gaps", Options::default()).await.remove(0);
+    for key in ["a", "h", "p"] {
+        store.put(key, "value").await.unwrap();
+    }
+    store.split_at("h").await.unwrap();
+    store.split_at("p").await.unwrap();
+
+    // The first region has no parent that could copy its keys again.
+    let first = store.regions().await.unwrap().remove(0);
+    let client = cluster.nodes[0].client().await.unwrap();
+    client.admin().delete_topic(&first.group).await.unwrap();
+
+    let gap = Error::Gap {
+        start: Vec::new(),
+        end: Some(b"h".to_vec()),
+    };
+    eventually_async("a gap", async || match store.get("a").await {
+        Err(error) if error == gap => Ok(()),
+        other => Err(other),
+    })
+    .await;
+
+    assert_eq!(store.put("g", "value").await, Err(gap.clone()));
+    assert_eq!(collect(store.scan(KeyRange::all())).await, Err(gap.clone()));
+    assert_eq!(
+        collect(store.scan_reverse(KeyRange::all())).await,
+        Err(gap.clone())
+    );
+
+    store.put("i", "value").await.unwrap();
+    let above = collect(store.scan(KeyRange::starting_at("h"))).await;
+    assert_eq!(
+        above.unwrap(),
+        pairs(&[("h", "value"), ("i", "value"), ("p", "value")])
+    );
+
+    // Opening the store must not fill the gap with an empty region.
+    let reopened = cluster.open("gaps", Options::default()).await.remove(0);
+    assert_eq!(reopened.get("a").await, Err(gap));
+
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_flipped_byte_in_a_regions_file_is_never_served() {
+    // With a single node, no other replica can answer in place of the corrupt one.
+    let mut cluster = Cluster::start(1).await;
+    let store = cluster.open("corrupt", Options::default()).await.remove(0);
+    store.put("key", VALUE).await.unwrap();
+
+    let regions = cluster.data_dir(1).join("machines/persistent");
+    let file = eventually_async("the value to reach a file", async || {
+        file_with_value(&regions)
+    })
+    .await;
+    drop(store);
+    cluster.stop().await;
+
+    let mut bytes = fs::read(&file).unwrap();
+    assert!(position_of_value(&bytes).is_some());
+    while let Some(position) = position_of_value(&bytes) {
+        bytes[position] ^= 1;
+    }
+    fs::write(file, bytes).unwrap();
+
+    cluster.resume().await;
+    let store = cluster.open("corrupt", Options::default()).await.remove(0);
+
+    let value = eventually_async("an answer", async || store.get("key").await).await;
+    assert_eq!(value.as_deref(), Some(VALUE.as_bytes()));
+
+    let found = collect(store.scan(KeyRange::all())).await.unwrap();
+    assert_eq!(found, pairs(&[("key", VALUE)]));
+
+    cluster.stop().await;
+}
+
+fn file_with_value(regions: &Path) -> Option<PathBuf> {
+    let region = fs::read_dir(regions).ok()?.next()?.ok()?;
+
+    fs::read_dir(region.path())
+        .ok()?
+        .flatten()
+        .map(|entry| entry.path())
+        .find(|file| fs::read(file).is_ok_and(|bytes| position_of_value(&bytes).is_some()))
+}
+
+fn position_of_value(bytes: &[u8]) -> Option<usize> {
+    bytes
+        .windows(VALUE.len())
+        .position(|window| window == VALUE.as_bytes())
+}
+
+const VALUE: &str = "a value that occurs nowhere else";
