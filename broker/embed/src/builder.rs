@@ -1,9 +1,11 @@
 //! Collects and validates the configuration and the state machines of a node.
 
-use crate::host::{Constructor, ConstructorKind, Host, Scratch};
-use crate::{Node, NodeError, ReplicaInfo, StateMachine};
+use crate::directories::Directories;
+use crate::host::{ConstructorKind, Host, Persistence, Registration};
+use crate::{Node, NodeError, PersistentMachine, ReplicaInfo, StateMachine};
 use raftline_applications::application::Application;
 use raftline_broker::config::{self, Config};
+use raftline_proto::ids::GroupId;
 use raftline_proto::limits::BROKER_MACHINES_MAX;
 use raftline_services::applications::ApplicationFactories;
 use raftline_shard::topic_configs::machines::is_valid_name;
@@ -21,12 +23,12 @@ pub struct NodeBuilder {
     machines: ApplicationFactories,
     /// A name that two machines have.
     duplicate: Option<&'static str>,
-    scratch: Arc<Scratch>,
+    directories: Arc<Directories>,
 }
 
 impl Node {
     /// Begins the configuration of a node. The `id` is at least 1, unique in the cluster, and permanent. The node
-    /// creates `data_dir` if necessary, and locks it while it runs. It erases the folder `machines` there at each start,
+    /// creates `data_dir` if necessary, and locks it while it runs. It deletes files in the folder `machines` there,
     /// and therefore rejects a new directory that has files in such a folder.
     ///
     /// Without further settings, the node forms a cluster of its own on a free loopback port.
@@ -37,7 +39,7 @@ impl Node {
 
         NodeBuilder {
             id,
-            scratch: Arc::new(Scratch::new(&data_dir)),
+            directories: Arc::new(Directories::new(&data_dir)),
             data_dir,
             options: Vec::new(),
             machines: ApplicationFactories::new(),
@@ -84,7 +86,7 @@ impl NodeBuilder {
     /// The leader verifies an encoded snapshot by restoring it into a second machine. If the machines share a static or a
     /// file, use [`machine_with`](Self::machine_with) instead.
     pub fn machine<M: StateMachine + Default>(self) -> Self {
-        self.register::<M>(ConstructorKind::Default, |_| Ok(M::default()))
+        self.register::<M>(ConstructorKind::Default, None, |_| Ok(M::default()))
     }
 
     /// Lets the node hold replicas of the machine that `constructor` creates. It runs whenever a replica is built or
@@ -93,7 +95,22 @@ impl NodeBuilder {
         self,
         constructor: impl Fn(&ReplicaInfo) -> io::Result<M> + Send + Sync + 'static,
     ) -> Self {
-        self.register(ConstructorKind::Custom, constructor)
+        self.register(ConstructorKind::Custom, None, constructor)
+    }
+
+    /// Lets the node hold replicas that continue from their files after a restart. `constructor` opens the state in
+    /// [`ReplicaInfo::directory`], or creates the initial state if that is empty.
+    ///
+    /// If the constructor fails on existing files, the library deletes them and rebuilds the replica from its log.
+    pub fn persistent_machine<M: PersistentMachine>(
+        self,
+        constructor: impl Fn(&ReplicaInfo) -> io::Result<M> + Send + Sync + 'static,
+    ) -> Self {
+        self.register(
+            ConstructorKind::Custom,
+            Some(Persistence::METHODS),
+            constructor,
+        )
     }
 
     /// Lets a leader answer queries by lease, without contacting its followers. Call it on every node.
@@ -123,7 +140,7 @@ impl NodeBuilder {
         self.check_machines()?;
         let config = self.config()?;
 
-        if let Some(path) = self.scratch.foreign_path() {
+        if let Some(path) = self.directories.foreign_path() {
             return Err(NodeError::DataDirectory(format!(
                 "the node did not start, because it would erase {}: it keeps its machines' temporary files there. \
                  Move that folder, or pass another directory to `Node::builder`",
@@ -131,7 +148,7 @@ impl NodeBuilder {
             )));
         }
 
-        Box::pin(Node::start(config, self.machines)).await
+        Box::pin(Node::start(config, self.machines, self.directories)).await
     }
 
     fn with(mut self, name: &str, value: String) -> Self {
@@ -142,17 +159,17 @@ impl NodeBuilder {
     fn register<M: StateMachine>(
         mut self,
         kind: ConstructorKind,
+        persistence: Option<Persistence<M>>,
         constructor: impl Fn(&ReplicaInfo) -> io::Result<M> + Send + Sync + 'static,
     ) -> Self {
-        let constructor: Constructor<M> = Arc::new(constructor);
-        let scratch = Arc::clone(&self.scratch);
-        let factory = move |group: &str| -> Box<dyn Application> {
-            Box::new(Host::<M>::new(
-                Arc::clone(&constructor),
-                kind,
-                Arc::clone(&scratch),
-                group,
-            ))
+        let registration = Arc::new(Registration {
+            constructor: Box::new(constructor),
+            kind,
+            persistence,
+            directories: Arc::clone(&self.directories),
+        });
+        let factory = move |group: &str, id: GroupId| -> Box<dyn Application> {
+            Box::new(Host::new(Arc::clone(&registration), group, id))
         };
 
         let replaced = self.machines.insert(M::NAME.to_owned(), Arc::new(factory));

@@ -12,6 +12,7 @@ use raftline_shard::topic_configs::machines::{self, machine_of};
 use raftline_shard::types::ControllerCommand;
 use raftline_shard::upgrade_hint::upgrade_hint;
 use std::collections::BTreeMap;
+use std::fmt;
 use std::sync::Arc;
 
 /// The settings of a new group.
@@ -19,6 +20,13 @@ use std::sync::Arc;
 pub struct GroupOptions {
     replicas: Option<u32>,
     snapshot_bytes: Option<u64>,
+}
+
+/// A node's access to the cluster's groups, for tasks that cannot borrow the [`Node`]. Clones are cheap, and do not keep
+/// the node running.
+#[derive(Clone)]
+pub struct Catalog {
+    context: Arc<NodeContext>,
 }
 
 impl GroupOptions {
@@ -52,13 +60,20 @@ impl GroupOptions {
 }
 
 impl Node {
+    /// Returns a handle with this node's methods for opening and listing groups.
+    #[must_use]
+    pub fn catalog(&self) -> Catalog {
+        Catalog {
+            context: Arc::clone(&self.context),
+        }
+    }
+
     /// Opens an existing group.
     ///
     /// # Errors
     /// Fails if the group does not exist, or belongs to another machine.
     pub async fn open<M: StateMachine>(&self, name: &str) -> Result<Group<M>, Error> {
-        let topic = self.context.run(Box::pin(self.context.find(name))).await?;
-        self.handle(&topic)
+        self.catalog().open(name).await
     }
 
     /// Opens a group, and creates it with the default options if it does not exist. All nodes may call this at once.
@@ -66,8 +81,7 @@ impl Node {
     /// # Errors
     /// The same as [`Node::open_or_create_with`].
     pub async fn open_or_create<M: StateMachine>(&self, name: &str) -> Result<Group<M>, Error> {
-        self.open_or_create_with(name, GroupOptions::default())
-            .await
+        self.catalog().open_or_create(name).await
     }
 
     /// Opens a group, and creates it if it does not exist. An existing group keeps its options.
@@ -83,6 +97,56 @@ impl Node {
         name: &str,
         options: GroupOptions,
     ) -> Result<Group<M>, Error> {
+        self.catalog().open_or_create_with(name, options).await
+    }
+
+    /// Returns the groups of type `M` in this node's metadata, sorted by name.
+    #[must_use]
+    pub fn groups<M: StateMachine>(&self) -> Vec<Group<M>> {
+        self.catalog().groups()
+    }
+}
+
+impl Catalog {
+    /// Returns the id of the node.
+    #[must_use]
+    pub fn node_id(&self) -> u32 {
+        self.context.broker.identity.node().0
+    }
+
+    /// Returns whether the node has stopped.
+    #[must_use]
+    pub fn is_stopped(&self) -> bool {
+        self.context.check_running().is_err()
+    }
+
+    /// Opens an existing group.
+    ///
+    /// # Errors
+    /// The same as [`Node::open`].
+    pub async fn open<M: StateMachine>(&self, name: &str) -> Result<Group<M>, Error> {
+        let topic = self.context.run(Box::pin(self.context.find(name))).await?;
+        self.handle(&topic)
+    }
+
+    /// Opens a group, and creates it with the default options if it does not exist.
+    ///
+    /// # Errors
+    /// The same as [`Node::open_or_create_with`].
+    pub async fn open_or_create<M: StateMachine>(&self, name: &str) -> Result<Group<M>, Error> {
+        self.open_or_create_with(name, GroupOptions::default())
+            .await
+    }
+
+    /// Opens a group, and creates it if it does not exist.
+    ///
+    /// # Errors
+    /// The same as [`Node::open_or_create_with`].
+    pub async fn open_or_create_with<M: StateMachine>(
+        &self,
+        name: &str,
+        options: GroupOptions,
+    ) -> Result<Group<M>, Error> {
         let creating = Box::pin(self.context.find_or_create(name, M::NAME, options));
         let topic = self.context.run(creating).await?;
 
@@ -92,7 +156,22 @@ impl Node {
     /// Returns the groups of type `M` in this node's metadata, sorted by name.
     #[must_use]
     pub fn groups<M: StateMachine>(&self) -> Vec<Group<M>> {
-        let image = self.context.broker.view.image();
+        self.groups_in(&self.context.broker.view.image())
+    }
+
+    /// Returns the groups of type `M`, after every creation and deletion that was complete before this call.
+    ///
+    /// # Errors
+    /// Fails if the controller does not answer within 30 seconds.
+    pub async fn current_groups<M: StateMachine>(&self) -> Result<Vec<Group<M>>, Error> {
+        let mut retries = self.context.retries(TIMEOUT);
+        let asking = Box::pin(self.context.current_metadata(&mut retries));
+        let image = self.context.run(asking).await?;
+
+        Ok(self.groups_in(&image))
+    }
+
+    fn groups_in<M: StateMachine>(&self, image: &MetadataImage) -> Vec<Group<M>> {
         let mut groups: Vec<Group<M>> = image
             .topics
             .iter()
@@ -109,6 +188,15 @@ impl Node {
         }
 
         Ok(Group::new(&self.context, topic))
+    }
+}
+
+impl fmt::Debug for Catalog {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter
+            .debug_tuple("Catalog")
+            .field(&self.node_id())
+            .finish()
     }
 }
 
@@ -172,6 +260,18 @@ impl NodeContext {
         }
     }
 
+    /// Fails if the cluster's feature level is below `needed`.
+    pub async fn require_level(&self, needed: u32, retries: &mut Retries<'_>) -> Result<(), Error> {
+        if self.broker.view.image().feature_level < needed {
+            let level = self.current_metadata(retries).await?.feature_level;
+            if level < needed {
+                return Err(Error::Rejected(upgrade_hint(needed, level)));
+            }
+        }
+
+        Ok(())
+    }
+
     /// Waits briefly for the controller's metadata after a start, because groups may have been deleted meanwhile.
     async fn wait_for_metadata(&self) -> Result<(), Error> {
         let current = self.broker.view.current();
@@ -228,12 +328,7 @@ impl NodeContext {
             }
 
             // An older controller would only report an unknown topic config.
-            if self.broker.view.image().feature_level < MACHINES_LEVEL {
-                let level = self.current_metadata(&mut retries).await?.feature_level;
-                if level < MACHINES_LEVEL {
-                    return Err(Error::Rejected(upgrade_hint(MACHINES_LEVEL, level)));
-                }
-            }
+            self.require_level(MACHINES_LEVEL, &mut retries).await?;
 
             let configs = options.configs(machine);
             let command = cluster.create_topic_command(

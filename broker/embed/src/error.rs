@@ -43,7 +43,7 @@ pub enum Error {
     /// A value could not be encoded or decoded.
     #[error("a value could not be encoded or decoded: {0}")]
     Codec(String),
-    /// A replica could not decode the request, or its machine failed on a query.
+    /// A replica could not decode the request, or its machine failed on a query or a snapshot.
     #[error("the state machine could not handle the request: {0}")]
     Machine(String),
     /// The ACLs deny the operation to the handle's principal.
@@ -58,4 +58,9 @@ pub enum Error {
     /// The cluster refused a change of a group, its replicas or its leader.
     #[error("{0}")]
     Rejected(String),
+    /// This node holds no replica of the named group.
+    #[error(
+        "this node has no replica of the group {0:?}. Use one of the nodes that `Group::replicas` returns"
+    )]
+    NoReplica(String),
 }

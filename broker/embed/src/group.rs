@@ -5,6 +5,7 @@ use crate::limits::TIMEOUT;
 use crate::session::Session;
 use crate::{Codec, Error, MESSAGE_BYTES_MAX, StateMachine};
 use bytes::Bytes;
+use raftline_applications::limits::SNAPSHOT_REQUESTS_LEVEL;
 use raftline_applications::messages::{Answer, ReadMode, Request};
 use raftline_proto::access::Operation;
 use raftline_proto::ids::{GroupId, TopicId};
@@ -106,6 +107,16 @@ impl<M: StateMachine> Group<M> {
         decode(&self.link.node.run(self.link.query(&request)).await?)
     }
 
+    /// Takes a snapshot now, and waits until it is committed. It includes every command that completed before this call,
+    /// and the older log is deleted a second later.
+    ///
+    /// # Errors
+    /// [`Error::Machine`] if the machine's snapshot fails. After [`Error::Timeout`], the snapshot may still complete, so
+    /// give a large state more time with [`Group::with_timeout`].
+    pub async fn snapshot(&self) -> Result<(), Error> {
+        self.link.node.run(Box::pin(self.link.snapshot())).await
+    }
+
     fn of(link: GroupLink) -> Self {
         Self {
             link: Arc::new(link),
@@ -159,6 +170,22 @@ impl GroupLink {
     pub async fn pause(&self, retries: &mut Retries<'_>) -> Result<(), Error> {
         self.partition()?;
         retries.pause().await
+    }
+
+    async fn snapshot(&self) -> Result<(), Error> {
+        self.admit(Operation::Alter)?;
+        let mut retries = self.node.retries(self.timeout);
+        self.node
+            .require_level(SNAPSHOT_REQUESTS_LEVEL, &mut retries)
+            .await?;
+
+        loop {
+            match self.attempt(&Request::Snapshot, &retries).await {
+                Answer::Reply(_) => return Ok(()),
+                Answer::Invalid(why) => return Err(Error::Machine(why)),
+                _ => self.pause(&mut retries).await?,
+            }
+        }
     }
 
     async fn query(&self, request: &Request) -> Result<Bytes, Error> {

@@ -1,24 +1,30 @@
 //! Calls a user's [`StateMachine`] for the broker, and turns its errors and panics into faults of one replica.
 
+mod abort;
 mod chunks;
+mod persistence;
 mod restore;
 mod verification;
 
+pub(crate) use persistence::Persistence;
+
+use crate::directories::{Directories, StateDirectory};
 use crate::limits::FAULT_CHARS_MAX;
 use crate::{Codec, EntryInfo, ReplicaInfo, StateMachine};
+use abort::watched;
 use bytes::Bytes;
 use chunks::{ChunkSource, SnapshotTask};
 use raftline_applications::application::{Application, Chunk, Fault, Position};
+use raftline_proto::ids::GroupId;
 use restore::Restore;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::path::{Path, PathBuf};
-use std::sync::{Arc, Once};
+use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, UNIX_EPOCH};
 
 /// The user's function that creates a machine in its initial state.
-pub(crate) type Constructor<M> = Arc<dyn Fn(&ReplicaInfo) -> io::Result<M> + Send + Sync>;
+pub(crate) type Constructor<M> = Box<dyn Fn(&ReplicaInfo) -> io::Result<M> + Send + Sync>;
 
 /// The origin of a [`Constructor`], which decides whether it may run for a trial restore without being asked to.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -29,18 +35,21 @@ pub(crate) enum ConstructorKind {
     Custom,
 }
 
-/// The parent of the directories of one node's machines.
-pub(crate) struct Scratch {
-    path: PathBuf,
-    cleared: Once,
+/// One type of machine, as a node's builder has registered it.
+pub(crate) struct Registration<M> {
+    pub constructor: Constructor<M>,
+    pub kind: ConstructorKind,
+    pub persistence: Option<Persistence<M>>,
+    pub directories: Arc<Directories>,
 }
 
 /// One replica's machine, with its unfinished snapshot or restore.
 pub(crate) struct Host<M: StateMachine> {
-    constructor: Constructor<M>,
-    kind: ConstructorKind,
-    scratch: Arc<Scratch>,
+    registration: Arc<Registration<M>>,
     group: String,
+    id: GroupId,
+    /// The directory of a persistent machine, from its first use on.
+    directory: Option<Arc<StateDirectory>>,
     instance: Option<Instance<M>>,
     snapshot: Option<ChunkSource>,
     /// The thread of the last snapshot, which may outlive a cancellation.
@@ -54,48 +63,22 @@ struct Instance<M> {
     _replica: ReplicaInfo,
 }
 
-impl Scratch {
-    pub(crate) fn new(data_dir: &Path) -> Self {
-        Self {
-            path: data_dir.join("machines"),
-            cleared: Once::new(),
-        }
-    }
-
-    /// Returns the path if it has contents, although no node has used the data directory. They are the user's own.
-    pub(crate) fn foreign_path(&self) -> Option<&Path> {
-        let has_contents =
-            std::fs::read_dir(&self.path).is_ok_and(|mut entries| entries.next().is_some());
-
-        // A node writes its identity file before it creates a machine.
-        if has_contents && !self.path.with_file_name("identity").exists() {
-            Some(&self.path)
-        } else {
-            None
-        }
-    }
-
-    /// Returns the path, after deleting the files that a crash left. The data directory must be locked.
-    fn path(&self) -> &Path {
-        // Files that cannot be deleted only waste space.
-        self.cleared
-            .call_once(|| drop(std::fs::remove_dir_all(&self.path)));
-        &self.path
+impl<M> Registration<M> {
+    fn create(&self, replica: ReplicaInfo) -> io::Result<Instance<M>> {
+        Ok(Instance {
+            machine: (self.constructor)(&replica)?,
+            _replica: replica,
+        })
     }
 }
 
 impl<M: StateMachine> Host<M> {
-    pub(crate) fn new(
-        constructor: Constructor<M>,
-        kind: ConstructorKind,
-        scratch: Arc<Scratch>,
-        group: &str,
-    ) -> Self {
+    pub(crate) fn new(registration: Arc<Registration<M>>, group: &str, id: GroupId) -> Self {
         Self {
-            constructor,
-            kind,
-            scratch,
+            registration,
             group: group.to_owned(),
+            id,
+            directory: None,
             instance: None,
             snapshot: None,
             writer: None,
@@ -107,24 +90,45 @@ impl<M: StateMachine> Host<M> {
         Ok(&self.instance.as_ref().ok_or_else(not_started)?.machine)
     }
 
-    /// Returns a function that creates a machine with a directory of its own, on any thread.
+    /// Returns a function that creates a machine with a temporary directory, on any thread.
     fn creator(&self) -> impl FnOnce() -> io::Result<Instance<M>> + Send + use<M> {
-        let constructor = Arc::clone(&self.constructor);
-        let replica = ReplicaInfo::new(&self.group, self.scratch.path());
+        let registration = Arc::clone(&self.registration);
+        let replica = ReplicaInfo::new(&self.group, registration.directories.temporary());
 
-        move || {
-            let machine = constructor(&replica)?;
-            Ok(Instance {
-                machine,
-                _replica: replica,
-            })
-        }
+        move || registration.create(replica)
+    }
+
+    fn state_directory(&mut self) -> io::Result<Arc<StateDirectory>> {
+        let directory = match self.directory.take() {
+            Some(directory) => directory,
+            None => Arc::new(self.registration.directories.claim(&self.group, self.id)?),
+        };
+
+        Ok(Arc::clone(self.directory.insert(directory)))
+    }
+
+    /// Creates a persistent machine on the files that its directory holds.
+    fn open_persistent(&self, directory: &StateDirectory) -> io::Result<Instance<M>> {
+        std::fs::create_dir_all(&directory.path)?;
+
+        self.registration
+            .create(ReplicaInfo::at(&self.group, &directory.path))
     }
 }
 
 impl<M: StateMachine> Application for Host<M> {
     fn start(&mut self) -> Result<(), Fault> {
-        self.instance = Some(guarded(self.creator())?);
+        let instance = if self.is_persistent() {
+            guarded(|| {
+                let directory = self.state_directory()?;
+                directory.delete()?;
+                self.open_persistent(&directory)
+            })
+        } else {
+            guarded(self.creator())
+        };
+
+        self.instance = Some(instance?);
         Ok(())
     }
 
@@ -150,15 +154,17 @@ impl<M: StateMachine> Application for Host<M> {
         let time = UNIX_EPOCH + Duration::from_millis(position.time.0.max(0).unsigned_abs());
         let entry = EntryInfo::new(position.term.0, position.offset.0, time);
 
-        guarded(|| {
+        let apply = || {
             let reply = machine.apply(entry, decode(command)?);
             Ok(reply.encode().ok().map(Bytes::from))
-        })
+        };
+        watched(self.directory.as_ref(), || guarded(apply))
     }
 
     fn query(&self, query: &[u8]) -> Result<Bytes, Fault> {
         let machine = self.machine()?;
-        let answer = guarded(|| machine.query(decode(query)?).encode().map(Bytes::from));
+        let ask = || machine.query(decode(query)?).encode().map(Bytes::from);
+        let answer = watched(self.directory.as_ref(), || guarded(ask));
 
         // A query does not change the state. If its panic stopped the replica, one bad query per node would stop the group.
         answer.map_err(|fault| match fault {
@@ -179,12 +185,15 @@ impl<M: StateMachine> Application for Host<M> {
         }
 
         let machine = self.machine()?;
-        let snapshot = guarded(|| machine.snapshot())?;
+        let directory = self.directory.clone();
+        let snapshot = watched(directory.as_ref(), || guarded(|| machine.snapshot()))?;
 
-        let kind = self.kind;
+        let kind = self.registration.kind;
         let create = self.creator();
         let task: SnapshotTask = Box::new(move |writer: &mut dyn io::Write| {
-            verification::write_verified(snapshot, kind, create, writer)
+            watched(directory.as_ref(), || {
+                verification::write_verified(snapshot, kind, create, writer)
+            })
         });
 
         let (source, writer) = guarded(|| ChunkSource::new(task))?;
@@ -227,6 +236,51 @@ impl<M: StateMachine> Application for Host<M> {
         }
 
         Ok(())
+    }
+
+    fn is_persistent(&self) -> bool {
+        self.registration.persistence.is_some()
+    }
+
+    fn resume(&mut self) -> Result<Option<Vec<u8>>, Fault> {
+        let registration = Arc::clone(&self.registration);
+        let persistence = registration.persistence.as_ref().ok_or_else(not_started)?;
+
+        let directory = guarded(|| self.state_directory())?;
+        if !directory.path.exists() {
+            return Ok(None);
+        }
+
+        let open = || {
+            let instance = self.open_persistent(&directory)?;
+            let checkpoint = persistence.checkpoint(&instance.machine)?;
+            if checkpoint.is_some() {
+                self.instance = Some(instance);
+            }
+
+            Ok(checkpoint)
+        };
+        watched(Some(&directory), || guarded(open))
+    }
+
+    fn commit(&mut self, checkpoint: Vec<u8>) -> Result<(), Fault> {
+        let (Some(persistence), Some(instance)) =
+            (&self.registration.persistence, &mut self.instance)
+        else {
+            return Err(not_started());
+        };
+
+        let commit = || persistence.commit(&mut instance.machine, checkpoint);
+        watched(self.directory.as_ref(), || guarded(commit))
+    }
+
+    fn is_damaged(&self) -> bool {
+        let (Some(persistence), Some(instance)) = (&self.registration.persistence, &self.instance)
+        else {
+            return false;
+        };
+
+        guarded(|| Ok((persistence.is_damaged)(&instance.machine))).unwrap_or(true)
     }
 }
 

@@ -12,6 +12,7 @@ mod builder;
 mod catalog;
 mod codec;
 mod context;
+mod directories;
 mod error;
 mod group;
 mod host;
@@ -20,6 +21,7 @@ mod limits;
 mod machine;
 mod membership;
 mod node;
+mod position;
 mod proposal;
 mod session;
 mod snapshot;
@@ -27,13 +29,13 @@ pub mod testing;
 mod window;
 
 pub use builder::NodeBuilder;
-pub use catalog::GroupOptions;
+pub use catalog::{Catalog, GroupOptions};
 pub use codec::{Codec, RawBytes};
 pub use error::{Error, ProposeError};
 pub use group::{Consistency, Group};
 pub use leadership::{Leadership, LeadershipWatch};
 pub use limits::MESSAGE_BYTES_MAX;
-pub use machine::{EntryInfo, ReplicaInfo, StateMachine};
+pub use machine::{EntryInfo, PersistentMachine, ReplicaInfo, StateMachine};
 pub use node::{Health, Node, NodeError};
 pub use proposal::Proposal;
 pub use snapshot::Snapshot;
@@ -45,3 +47,11 @@ pub use raftline_client as client;
 #[cfg(doctest)]
 #[doc = include_str!("../../../docs/library.md")]
 struct Manual;
+
+#[cfg(doctest)]
+#[doc = include_str!("../../../docs/library-persistence.md")]
+struct PersistenceManual;
+
+#[cfg(doctest)]
+#[doc = include_str!("../../../docs/library-testing.md")]
+struct TestingManual;

@@ -34,3 +34,6 @@ pub(crate) const SEGMENT_BYTES_MAX: u64 = 16 << 20;
 
 /// How long a move waits for a new replica's node to be up, before it is rejected.
 pub(crate) const NEW_NODE_WAIT: Duration = Duration::from_secs(5);
+
+/// How often a node looks for the directories of persistent replicas that it no longer has.
+pub(crate) const DIRECTORY_SWEEP_INTERVAL: Duration = Duration::from_secs(5);

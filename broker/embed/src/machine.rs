@@ -1,4 +1,4 @@
-//! The trait that an application implements.
+//! The traits that an application implements.
 
 use crate::{Codec, Snapshot};
 use std::cell::OnceCell;
@@ -51,6 +51,38 @@ pub trait StateMachine: Send + 'static {
     fn restore(&mut self, snapshot: &mut dyn Read) -> io::Result<()>;
 }
 
+/// A machine that keeps its directory across restarts, so that a replica replays only the commands since its last commit.
+///
+/// Register it with [`persistent_machine`](crate::NodeBuilder::persistent_machine). Keep one transaction open between
+/// commits: `apply` writes to it, and `query` reads from it. [`StateMachine::restore`] always starts in an empty
+/// directory. It may commit pieces by itself, because a directory without a checkpoint is never used again.
+pub trait PersistentMachine: StateMachine {
+    /// Stores `checkpoint` and all changes since the last commit, in one atomic transaction. The checkpoint holds the
+    /// log position, its history, and the sessions with which each command is applied once.
+    ///
+    /// After a crash or a drop, the directory must hold the state of some commit, with that commit's checkpoint. Later
+    /// changes must vanish, or their commands would be applied twice.
+    ///
+    /// The library commits about five seconds after a change, after 8 MiB of commands, and before each
+    /// [`StateMachine::snapshot`] of a changed state.
+    ///
+    /// # Errors
+    /// An error stops the replica, which is then rebuilt from its log.
+    fn commit(&mut self, checkpoint: &[u8]) -> io::Result<()>;
+
+    /// Returns the checkpoint that the directory held when the machine was created.
+    ///
+    /// # Errors
+    /// After an error, as after `None`, the library empties the directory and creates the machine again.
+    fn checkpoint(&self) -> io::Result<Option<Vec<u8>>>;
+
+    /// Returns whether the machine has found its files corrupt. Called after a query or a snapshot has failed. If so, the
+    /// replica is rebuilt from its log, and another replica answers the query.
+    fn is_damaged(&self) -> bool {
+        false
+    }
+}
+
 /// The facts about a command that are equal on all replicas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -77,16 +109,35 @@ impl EntryInfo {
 #[derive(Debug)]
 pub struct ReplicaInfo {
     group: String,
-    parent: PathBuf,
-    directory: OnceCell<TempDir>,
+    directory: Directory,
+}
+
+#[derive(Debug)]
+enum Directory {
+    Temporary {
+        parent: PathBuf,
+        created: OnceCell<TempDir>,
+    },
+    Persistent(PathBuf),
 }
 
 impl ReplicaInfo {
+    /// Describes a replica whose directory is a temporary one in `parent`.
     pub(crate) fn new(group: &str, parent: &Path) -> Self {
         Self {
             group: group.to_owned(),
-            parent: parent.to_owned(),
-            directory: OnceCell::new(),
+            directory: Directory::Temporary {
+                parent: parent.to_owned(),
+                created: OnceCell::new(),
+            },
+        }
+    }
+
+    /// Describes a replica with an existing directory, which outlives it.
+    pub(crate) fn at(group: &str, directory: &Path) -> Self {
+        Self {
+            group: group.to_owned(),
+            directory: Directory::Persistent(directory.to_owned()),
         }
     }
 
@@ -96,19 +147,25 @@ impl ReplicaInfo {
         &self.group
     }
 
-    /// Returns a new, empty directory for a machine that keeps its state on disk. It is deleted after the machine is
-    /// dropped. The files need no fsync, because a restart rebuilds the state from the log.
+    /// Returns the directory for a machine that keeps its state on disk.
+    ///
+    /// For a [`PersistentMachine`], it may hold the files of an earlier run. Any other machine gets a new, empty directory,
+    /// which is deleted after the machine is dropped, so its files need no fsync.
     ///
     /// # Errors
     /// Fails if the directory cannot be created.
     pub fn directory(&self) -> io::Result<&Path> {
-        if let Some(directory) = self.directory.get() {
+        let (parent, created) = match &self.directory {
+            Directory::Persistent(path) => return Ok(path),
+            Directory::Temporary { parent, created } => (parent, created),
+        };
+        if let Some(directory) = created.get() {
             return Ok(directory.path());
         }
 
-        std::fs::create_dir_all(&self.parent)?;
-        let created = TempDir::with_prefix_in(format!("{:.100}-", self.group), &self.parent)?;
+        std::fs::create_dir_all(parent)?;
+        let directory = TempDir::with_prefix_in(format!("{:.100}-", self.group), parent)?;
 
-        Ok(self.directory.get_or_init(|| created).path())
+        Ok(created.get_or_init(|| directory).path())
     }
 }

@@ -8,6 +8,7 @@ pub use error::NodeError;
 pub(crate) use runtime::NodeRuntime;
 
 use crate::context::NodeContext;
+use crate::directories::Directories;
 use crate::limits::MACHINES_DROP_TIMEOUT;
 use raftline_admin::Admin;
 use raftline_admin::findings::{self, Finding};
@@ -62,6 +63,7 @@ impl Node {
     pub(crate) async fn start(
         config: Config,
         machines: ApplicationFactories,
+        directories: Arc<Directories>,
     ) -> Result<Self, NodeError> {
         let runtime = NodeRuntime::new(config.workers).map_err(|error| {
             NodeError::Failed(format!("cannot start the node's network threads: {error}"))
@@ -86,6 +88,9 @@ impl Node {
             outcome.wait().await?;
             return Err(NodeError::unexpected_end());
         };
+
+        let sweep = directories.sweep(Arc::clone(&admin.broker));
+        runtime.handle().spawn(sweep);
 
         Ok(Self {
             context: Arc::new(NodeContext::new(admin, runtime)),

@@ -30,10 +30,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
 use std::sync::Arc;
 
-/// The constructor of each type of state machine, by its name. It receives the name of the group, and must not run the
-/// application's code, because it is called on a network thread.
+/// The constructor of each type of state machine, by its name. It receives the name and id of the group, and must not
+/// run the application's code, because it is called on a network thread.
 pub type ApplicationFactories =
-    BTreeMap<String, Arc<dyn Fn(&str) -> Box<dyn Application> + Send + Sync>>;
+    BTreeMap<String, Arc<dyn Fn(&str, GroupId) -> Box<dyn Application> + Send + Sync>>;
 
 /// The service that runs this broker's replicas of applications' groups, and routes requests to any group.
 pub struct Applications {
@@ -70,7 +70,7 @@ impl Applications {
             make: Box::new(move |_, topic, _| {
                 let machine = machine_of(&topic.configs).unwrap_or_default();
                 let application = match factories.get(machine) {
-                    Some(factory) => factory(&topic.name),
+                    Some(factory) => factory(&topic.name, topic.partitions[0].group),
                     None => Box::new(MissingApplication(machine.to_owned())),
                 };
 
@@ -176,7 +176,8 @@ impl Applications {
         }
     }
 
-    async fn ask_here(&self, group: GroupId, request: Request, deadline: Monotonic) -> Answer {
+    /// Makes one attempt to execute a request on this broker's replica.
+    pub async fn ask_here(&self, group: GroupId, request: Request, deadline: Monotonic) -> Answer {
         let is_stopped = || self.stopped.read().contains(&group);
         let Some(request) = self
             .queue_memory

@@ -22,7 +22,15 @@ pub struct Counter {
     /// The step that the next request for a chunk proves, because a replica asks only after its last part has committed.
     awaited_step: Option<Mark>,
     restored: Vec<u8>,
+    /// The stored state, if the counter is persistent.
+    file: Option<CounterFile>,
 }
+
+/// The last commit of a persistent counter: its state, and the checkpoint.
+#[derive(Clone, Debug, Default)]
+pub struct CounterFile(Arc<Mutex<Option<Commit>>>);
+
+type Commit = (Tally, Vec<u8>);
 
 /// The state of a counter, which is also its reply to every command and query.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -50,7 +58,7 @@ pub struct Reading {
 
 impl Counter {
     #[must_use]
-    pub fn new(probe: Arc<Probe>, seed: u64) -> Self {
+    pub fn new(probe: Arc<Probe>, file: Option<CounterFile>, seed: u64) -> Self {
         *probe.reading() = Reading::default();
 
         Self {
@@ -59,7 +67,13 @@ impl Counter {
             chunks: VecDeque::new(),
             awaited_step: None,
             restored: Vec::new(),
+            file,
         }
+    }
+
+    fn file(&self) -> Option<MutexGuard<'_, Option<Commit>>> {
+        let file = self.file.as_ref()?;
+        Some(file.0.lock().expect("no holder of this lock panics"))
     }
 
     fn tally(&self) -> Result<Tally, Fault> {
@@ -70,6 +84,10 @@ impl Counter {
 
 impl Application for Counter {
     fn start(&mut self) -> Result<(), Fault> {
+        if let Some(mut file) = self.file() {
+            *file = None;
+        }
+
         self.probe.reading().tally = Some(Tally::default());
         Ok(())
     }
@@ -149,6 +167,26 @@ impl Application for Counter {
             reading.tally = Some(tally);
             reading.step = Some(Mark::CrashAfterRewind);
         }
+
+        Ok(())
+    }
+
+    fn is_persistent(&self) -> bool {
+        self.file.is_some()
+    }
+
+    fn resume(&mut self) -> Result<Option<Vec<u8>>, Fault> {
+        let (tally, checkpoint) = self.file().and_then(|file| file.clone()).unzip();
+        self.probe.reading().tally = tally;
+
+        Ok(checkpoint)
+    }
+
+    fn commit(&mut self, checkpoint: Vec<u8>) -> Result<(), Fault> {
+        let mut file = self
+            .file()
+            .ok_or_else(|| misuse("the counter has no file"))?;
+        *file = Some((self.tally()?, checkpoint));
 
         Ok(())
     }

@@ -263,6 +263,8 @@ pub enum Mark {
     CrashDuringRestore,
     /// A replica of the counter crashed after a restore, before it read the commands that follow the snapshot.
     CrashAfterRewind,
+    /// A replica of the counter continued from its stored state after a restart.
+    CounterResumed,
     /// A linked topic was promoted. The link's marks need [`Workload::Link`].
     Promoted,
     /// A failover aborted an open transaction.
@@ -340,7 +342,7 @@ impl Mark {
 }
 
 /// Every situation that the simulator must cover, in declaration order. [`Marks`] indexes its counters in this order.
-pub const ALL: [Mark; 154] = [
+pub const ALL: [Mark; 155] = [
     Mark::FollowerTruncates,
     Mark::OldTermPendingAtElection,
     Mark::TornTailCut,
@@ -467,6 +469,7 @@ pub const ALL: [Mark; 154] = [
     Mark::CrashDuringTrim,
     Mark::CrashDuringRestore,
     Mark::CrashAfterRewind,
+    Mark::CounterResumed,
     Mark::Promoted,
     Mark::AbortedAtFailover,
     Mark::ClosingResumed,

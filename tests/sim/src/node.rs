@@ -17,6 +17,7 @@ use raftline_shard::heartbeat::{HeartbeatMonitor, ShardVitals};
 use raftline_shard::types::{Effect, Event};
 use raftline_storage::{Disk, SimDisk, SyncPart, TailBudget, TailLimits};
 
+use super::counter::CounterFile;
 use super::facts::Life;
 use super::plan::Plan;
 use super::world::{Machines, new_monitor};
@@ -68,6 +69,8 @@ pub struct Node {
     pub joined: Option<Joined>,
     /// Whether the node is prevented from starting until an operator intervenes.
     pub is_barred: bool,
+    /// The counter's stored state. It also outlives the disk, as if an operator had copied it to the next one.
+    pub counter_file: CounterFile,
 }
 
 /// The simulated identity file of a data directory. Every change is durable immediately.
@@ -224,6 +227,7 @@ impl Node {
             former_image: None,
             joined: None,
             is_barred: false,
+            counter_file: CounterFile::default(),
         }
     }
 
@@ -340,7 +344,7 @@ impl Node {
         let beat_at = None;
         let born = now;
         let metadata_closed = false;
-        let machines = Machines::default();
+        let machines = Machines::new(self.counter_file.clone());
         let process = Process {
             life,
             boot,

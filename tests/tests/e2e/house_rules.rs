@@ -54,7 +54,7 @@ const LAYERS: [(&str, u8); 44] = [
     ("broker/embed", 14),
     ("tests", 14),
     ("broker/range-store", 15),
-    ("tools", 15),
+    ("tools", 16),
     ("benches", 15),
 ];
 

@@ -18,6 +18,7 @@ impl Metrics {
                 ("raftline_machine_queries", &counts.queries),
                 ("raftline_machine_snapshots", &counts.snapshots),
                 ("raftline_machine_restores", &counts.restores),
+                ("raftline_machine_resumes", &counts.resumes),
             ] {
                 found.by(metric, machine, count.load(Ordering::Relaxed));
             }

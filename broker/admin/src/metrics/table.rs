@@ -649,6 +649,12 @@ pub(crate) const METRICS: [MetricKey; 144] = [
         "Snapshots that an application's state machine has restored on this broker.",
     ),
     key(
+        "raftline_machine_resumes",
+        Counter,
+        &["machine"],
+        "Replicas of a persistent state machine that continued from their stored state on this broker.",
+    ),
+    key(
         "raftline_machine_stopped_replicas",
         Gauge,
         &[],

@@ -8,6 +8,7 @@ mod failures;
 mod guest;
 mod ledger;
 mod operations;
+mod persistence;
 mod released_data;
 mod released_examples;
 mod security;

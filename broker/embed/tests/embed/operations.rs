@@ -7,6 +7,7 @@ use raftline_embed::client::{ProducerConfig, Record};
 use raftline_embed::{Consistency, Error, GroupOptions, Node};
 use raftline_wait::eventually_async;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 #[tokio::test]
 async fn a_new_replica_gets_a_snapshot_and_the_commands_written_meanwhile() {
@@ -37,6 +38,60 @@ async fn a_new_replica_gets_a_snapshot_and_the_commands_written_meanwhile() {
         metrics.contains(r#"raftline_machine_restores_total{machine="ledger"} 1"#),
         "{metrics}"
     );
+
+    cluster.finish().await;
+}
+
+#[tokio::test]
+async fn a_snapshot_on_demand_truncates_the_log_or_reports_its_failure() {
+    let cluster = Cluster::start().await;
+    cluster.create(&[1, 2, 3]).await;
+    let follower = cluster.group(2).await;
+    follower.propose("a".into()).await.unwrap();
+
+    follower.snapshot().await.unwrap();
+    cluster.wait_for_truncation(1).await;
+
+    for id in 1..=3 {
+        cluster.faults(id).snapshot_fails.set(true);
+    }
+    assert_eq!(
+        follower.snapshot().await,
+        Err(Error::Machine("switched on".into()))
+    );
+
+    cluster.finish().await;
+}
+
+#[tokio::test]
+async fn a_node_waits_until_its_replica_has_applied_a_command() {
+    let cluster = Cluster::start().await;
+    let leader = cluster.create(&[1, 2]).await;
+    let follower = cluster.group(2).await;
+
+    leader.propose("a".into()).await.unwrap();
+    let next = leader.applied_offset().await.unwrap();
+    let impatient = follower.with_timeout(Duration::from_millis(50));
+    assert_eq!(
+        impatient.wait_until_applied(next).await,
+        Err(Error::Timeout)
+    );
+
+    let (waited, proposed) = tokio::join!(
+        follower.wait_until_applied(next),
+        leader.propose("b".into())
+    );
+    assert_eq!((waited, proposed), (Ok(()), Ok(2)));
+    assert_eq!(
+        follower.query(2, Consistency::Local).await,
+        Ok((2, "ab".into()))
+    );
+
+    let stranger = cluster.group(3).await;
+    eventually_async("node 3 to know of the move", async || {
+        stranger.applied_offset().await == Err(Error::NoReplica(GROUP.into()))
+    })
+    .await;
 
     cluster.finish().await;
 }

@@ -43,6 +43,8 @@ async fn a_handle_obeys_the_acls_of_its_principal() {
     assert_eq!(alice.propose("b".into()).await, Ok(2));
     for denied in [
         alice.query(0, Consistency::Local).await.map(drop),
+        alice.applied_offset().await.map(drop),
+        alice.snapshot().await,
         alice.set_replicas([1]).await,
         alice.transfer_leadership(1).await,
         alice.delete().await,

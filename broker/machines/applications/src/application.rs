@@ -2,6 +2,7 @@
 //! and the simulator for a counter.
 
 use alloc::string::String;
+use alloc::vec::Vec;
 use bytes::Bytes;
 use core::sync::atomic::AtomicU64;
 use raftline_proto::ids::{Offset, Term};
@@ -9,7 +10,7 @@ use raftline_proto::time::Timestamp;
 
 /// One replica's copy of an application's state. It has no state until [`Application::start`] is called.
 pub trait Application: Send {
-    /// Creates the initial state.
+    /// Creates the initial state, and deletes any stored one.
     fn start(&mut self) -> Result<(), Fault>;
 
     /// Drops the state, with any unfinished snapshot or restore.
@@ -35,6 +36,26 @@ pub trait Application: Send {
 
     /// Loads the next chunk of a snapshot into the initial state. Any fault stops the replica.
     fn restore(&mut self, chunk: Chunk) -> Result<(), Fault>;
+
+    /// Returns whether the state can survive a restart. Only then are the following methods called.
+    fn is_persistent(&self) -> bool {
+        false
+    }
+
+    /// Opens the stored state instead of the initial one, and returns the checkpoint that it was committed with.
+    fn resume(&mut self) -> Result<Option<Vec<u8>>, Fault> {
+        Ok(None)
+    }
+
+    /// Stores the current state and a checkpoint atomically. Any fault stops the replica.
+    fn commit(&mut self, _checkpoint: Vec<u8>) -> Result<(), Fault> {
+        Ok(())
+    }
+
+    /// Returns whether a query or snapshot has failed because the stored state is corrupt.
+    fn is_damaged(&self) -> bool {
+        false
+    }
 }
 
 /// The facts about a command that are equal on all replicas.
@@ -70,4 +91,5 @@ pub struct Counts {
     pub queries: AtomicU64,
     pub snapshots: AtomicU64,
     pub restores: AtomicU64,
+    pub resumes: AtomicU64,
 }

@@ -59,3 +59,15 @@ pub const TRIM_DELAY: Duration = Duration::from_secs(1);
 /// How often a leader requests each deletion, with pauses that double. A request can be rejected under load, and
 /// repeating a successful one writes nothing.
 pub const TRIM_ATTEMPTS: u32 = 12;
+
+/// The time from a change of a persistent state to its checkpoint. A restart replays about this much of the log.
+pub const CHECKPOINT_DELAY: Duration = Duration::from_secs(5);
+
+/// The size of the commands after which a checkpoint is due at once. It bounds the application's open transaction.
+pub const CHECKPOINT_BYTES: usize = 8 << 20;
+
+/// The feature level, 17, from which a leader understands a request for a snapshot.
+pub const SNAPSHOT_REQUESTS_LEVEL: u32 = FALLBACKS_LEVEL;
+
+/// The most requests that wait for a group's next snapshot.
+pub const SNAPSHOT_REQUESTS_MAX: usize = 1024;

@@ -15,6 +15,10 @@ pub enum Request {
     },
     Command(Command),
     Query(ReadMode, Bytes),
+    /// Starts a snapshot. The reply is empty, and follows the commit of the last part.
+    Snapshot,
+    /// Asks one replica for the offset of the next record that it applies. The reply is that number, big-endian.
+    AppliedOffset,
 }
 
 /// A command, with the identity by which replicas recognise its retries.
@@ -68,10 +72,10 @@ impl Request {
     #[must_use]
     pub const fn freshness(&self) -> Freshness {
         match self {
-            Self::OpenSession { .. } | Self::Command(_) => Freshness::Local,
+            Self::OpenSession { .. } | Self::Command(_) | Self::Snapshot => Freshness::Local,
             Self::Query(ReadMode::ReadIndex, _) => Freshness::ReplicaReadIndex,
             Self::Query(ReadMode::Lease, _) => Freshness::ReplicaLinearizable,
-            Self::Query(ReadMode::Local, _) => Freshness::ReplicaLocal,
+            Self::Query(ReadMode::Local, _) | Self::AppliedOffset => Freshness::ReplicaLocal,
         }
     }
 
@@ -87,6 +91,8 @@ impl Request {
             Self::Query(ReadMode::ReadIndex, query) => encode(3, &[], query),
             Self::Query(ReadMode::Lease, query) => encode(4, &[], query),
             Self::Query(ReadMode::Local, query) => encode(5, &[], query),
+            Self::Snapshot => encode(6, &[], &[]),
+            Self::AppliedOffset => encode(7, &[], &[]),
         }
     }
 
@@ -102,6 +108,8 @@ impl Request {
             3 => Self::Query(ReadMode::ReadIndex, fields.rest()),
             4 => Self::Query(ReadMode::Lease, fields.rest()),
             5 => Self::Query(ReadMode::Local, fields.rest()),
+            6 => Self::Snapshot,
+            7 => Self::AppliedOffset,
             _ => return None,
         })
     }
@@ -176,6 +184,8 @@ mod tests {
             Request::Query(ReadMode::ReadIndex, bytes.clone()),
             Request::Query(ReadMode::Lease, bytes.clone()),
             Request::Query(ReadMode::Local, Bytes::new()),
+            Request::Snapshot,
+            Request::AppliedOffset,
         ] {
             assert_eq!(Request::decode(&request.encode()), Some(request));
         }

@@ -2,7 +2,9 @@
 //! are committed, so nothing is ever rolled back.
 //!
 //! `loader` builds the state from the log, `schedule` decides when a snapshot is due, and `snapshot_writer` writes it.
+//! `checkpoints` lets a persistent state continue after a restart.
 
+mod checkpoints;
 mod loader;
 mod schedule;
 mod snapshot_writer;
@@ -21,6 +23,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use alloc::{format, vec};
 use bytes::Bytes;
+use checkpoints::Changes;
 use core::sync::atomic::Ordering;
 use loader::Phase;
 use raftline_machines::history::LogHistory;
@@ -52,6 +55,13 @@ pub struct Replica {
     leader: Option<Leader>,
     /// A failure that the runtime has not taken yet.
     failure: Option<LoadError>,
+    /// True until the replica has looked for a stored state.
+    may_resume: bool,
+    changes: Option<Changes>,
+    /// The history stamp of the log's latest setback, or 0.
+    setback: u64,
+    /// A sentence for the operator that is not logged yet.
+    notice: Option<String>,
 }
 
 /// The state that exists only while a replica leads.
@@ -68,6 +78,7 @@ impl Replica {
     #[must_use]
     pub fn new(application: Box<dyn Application>, counts: Arc<Counts>) -> Self {
         Self {
+            may_resume: application.is_persistent(),
             application,
             counts,
             progress: Arc::default(),
@@ -79,6 +90,9 @@ impl Replica {
             eviction: Eviction::default(),
             leader: None,
             failure: None,
+            changes: None,
+            setback: 0,
+            notice: None,
         }
     }
 
@@ -87,6 +101,7 @@ impl Replica {
         let offset = self.next;
         self.next = Offset(offset.0 + 1);
         self.schedule.count(record);
+        self.note_change(record);
 
         match record {
             LogRecord::Part(_) => Ok(None),
@@ -129,6 +144,11 @@ impl Replica {
 
         let record = match request {
             Request::Query(_, query) => return Err(self.query(&query)),
+            Request::AppliedOffset => {
+                return Err(Answer::Reply(self.next.0.to_be_bytes().to_vec().into()));
+            }
+            // `handle` has queued the request if it could.
+            Request::Snapshot => return Err(Answer::Unavailable),
             Request::OpenSession { nonce } => LogRecord::OpenSession { nonce },
             Request::Command(command) => {
                 let term = self.leader.as_ref().ok_or(Answer::Unavailable)?.term;
@@ -163,6 +183,10 @@ impl Replica {
             .track(Activity::Query, || self.application.query(query))
         {
             Ok(answer) => bounded(answer),
+            Err(fault) if self.application.is_damaged() => {
+                self.failure = Some(failure("reading its stored state", &fault));
+                Answer::Unavailable
+            }
             Err(Fault::Error(why)) => Answer::Invalid(why),
             // The answer is final, because a retry would stop the next replica too.
             Err(Fault::Panic(why)) => {
@@ -224,11 +248,17 @@ impl Machine for Replica {
 
     fn resign(&mut self, abort: Abort, outputs: &mut Outputs<Self>) {
         self.fail_waiting(abort, outputs);
-        self.leader = None;
+        if let Some(mut leader) = self.leader.take() {
+            leader.writer.cancel(&Answer::Unavailable, outputs);
+        }
         self.application.end_snapshot();
     }
 
     fn handle(&mut self, now: Now, id: RequestId, request: Request, outputs: &mut Outputs<Self>) {
+        if matches!(request, Request::Snapshot) && self.queue_snapshot_request(id) {
+            return self.write_snapshot(now.monotonic, outputs);
+        }
+
         outputs.push(match self.accept(now, id, request) {
             Ok(record) => Output::Append {
                 records: vec![record],
@@ -258,7 +288,7 @@ impl Machine for Replica {
                     outputs.push(Output::Respond { request, answer });
                 }
             }
-            Ok(None) => self.part_committed(now.monotonic),
+            Ok(None) => self.part_committed(now.monotonic, outputs),
             Err(error) => self.failure = Some(error),
         }
 
@@ -273,7 +303,13 @@ impl Machine for Replica {
         }
     }
 
+    fn state_changed(&mut self, outputs: &mut Outputs<Self>) {
+        outputs.extend(self.notice.take().map(Output::Notice));
+    }
+
     fn tick(&mut self, now: Now, _: Expiry, outputs: &mut Outputs<Self>) {
+        self.write_checkpoint_if_due(now.monotonic);
+
         if let Some(leader) = &mut self.leader {
             leader.writer.tick(now.monotonic, &self.schedule);
         }
@@ -282,18 +318,23 @@ impl Machine for Replica {
     }
 
     fn next_deadline(&self) -> Option<Monotonic> {
-        match self.failure {
-            Some(_) => Some(Monotonic::ZERO),
-            None => self.leader.as_ref()?.writer.deadline(),
+        if self.failure.is_some() {
+            return Some(Monotonic::ZERO);
         }
+
+        let writer = self.leader.as_ref().map(|leader| &leader.writer);
+        let snapshot = writer.and_then(SnapshotWriter::deadline);
+
+        snapshot.into_iter().chain(self.checkpoint_deadline()).min()
     }
 
     fn take_trim(&mut self) -> Option<Offset> {
         self.leader.as_mut()?.writer.due_trim.take()
     }
 
-    /// Notes only the feature level: a group refers to no other log, and its sessions are set back with its state.
+    /// Corrects nothing: a group refers to no other log, and its sessions are set back with its state.
     fn history_changed(&mut self, _: Now, history: &LogHistory, _: &mut Outputs<Self>) {
+        self.setback = history.own_setback().map_or(0, |setback| setback.stamp.0);
         self.eviction = if history.feature_level() >= KEPT_SEQUENCES_LEVEL {
             Eviction::RepliesOnly
         } else {

@@ -47,6 +47,13 @@ pub trait State {
     /// Forgets all records, so that the log can be loaded again.
     fn clear(&mut self);
 
+    /// Opens the state that an earlier process stored, and returns the offset of its last record. Called while nothing
+    /// is loaded, possibly several times. The runtime then loads the log from that record on, so that the state can
+    /// check that it belongs to this log. If the group has committed no such record, it calls [`State::clear`].
+    fn resume(&mut self) -> Option<Offset> {
+        None
+    }
+
     /// Returns an earlier offset from which the log must be loaded next. Called after each record. A state that was
     /// restored from records in the log needs the other records that were written meanwhile.
     fn take_rewind(&mut self) -> Option<Offset> {

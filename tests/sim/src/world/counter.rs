@@ -7,7 +7,7 @@ use raftline_applications::limits::RUNTIME;
 use raftline_applications::messages::{Answer, Request};
 use raftline_applications::record::LogRecord;
 use raftline_applications::replica::Replica;
-use raftline_machines::machine::{EncodedRecord, RuntimeConfig};
+use raftline_machines::machine::{EncodedRecord, Machine, RuntimeConfig};
 use raftline_machines::runtime::{LogRequest, RuntimeEvent};
 use raftline_proto::ids::{GroupId, PartitionIndex, TopicId};
 use raftline_shard::image::{MetadataImage, TopicImage};
@@ -42,7 +42,12 @@ impl Simulated for Replica {
         machines: &Machines,
     ) -> Option<(Self, RuntimeConfig)> {
         let probe = &machines.counter_probe;
-        let counter = Counter::new(probe.clone(), plan.seed);
+        let file = if plan.seed % 2 == 1 {
+            Some(machines.counter_file.clone())
+        } else {
+            None
+        };
+        let counter = Counter::new(probe.clone(), file, plan.seed);
         let config = RuntimeConfig {
             append_timeout: plan.load.patience / 2,
             ..RUNTIME
@@ -70,10 +75,7 @@ impl Simulated for Replica {
     fn mark(world: &mut World, event: &RuntimeEvent) {
         if matches!(
             event,
-            RuntimeEvent::CannotLoad(_)
-                | RuntimeEvent::Salvaged
-                | RuntimeEvent::Notice(_)
-                | RuntimeEvent::Anomaly(_)
+            RuntimeEvent::CannotLoad(_) | RuntimeEvent::Salvaged | RuntimeEvent::Anomaly(_)
         ) {
             world.report_counter(CounterFact::Failed(&format!("{event:?}")));
         }
@@ -117,6 +119,16 @@ impl Simulated for Replica {
                 applied,
                 tally,
             });
+        }
+
+        let hosted = world.hosted::<Self>(life, group);
+        if let Some(warning) =
+            hosted.and_then(|it| it.runtime.machine().warning().map(str::to_owned))
+        {
+            world.report_counter(CounterFact::Failed(&warning));
+        }
+        if probe.counts.resumes.swap(0, Ordering::Relaxed) > 0 {
+            world.mark(Mark::CounterResumed);
         }
 
         let step = probe.reading().step.take();

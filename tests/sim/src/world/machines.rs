@@ -29,7 +29,7 @@ use super::requests::{FetchInfo, RequestInfo, Requester};
 use super::shares::HostedQueue;
 use super::transaction_relay::Caller;
 use super::{Step, World};
-use crate::counter::Probe;
+use crate::counter::{CounterFile, Probe};
 use crate::facts::Life;
 use crate::plan::Plan;
 use crate::random::Odds;
@@ -79,6 +79,16 @@ pub struct Machines {
     pub(super) queue: Option<HostedQueue>,
     pub(super) counters: BTreeMap<GroupId, HostedMachine<Replica>>,
     pub(super) counter_probe: Arc<Probe>,
+    pub(super) counter_file: CounterFile,
+}
+
+impl Machines {
+    pub(crate) fn new(counter_file: CounterFile) -> Self {
+        Self {
+            counter_file,
+            ..Self::default()
+        }
+    }
 }
 
 /// A replica's term, the leader that it knows, and its own role.

@@ -3,6 +3,7 @@
 //! A log is deleted only below a complete snapshot. A replica that finds records missing therefore reads the rest twice:
 //! first for the parts of a snapshot, and then, from the offset at which that snapshot was frozen, for the commands.
 
+use super::checkpoints::Fingerprint;
 use super::schedule::Schedule;
 use super::{Replica, failure};
 use crate::record::{LogRecord, Part, PartContent};
@@ -18,6 +19,10 @@ use raftline_proto::ids::Offset;
 pub(super) enum Phase {
     /// Nothing is loaded, and the application has not been started.
     Empty,
+    /// A stored state is open, and the log must show that its last record has this fingerprint.
+    Stored(Fingerprint),
+    /// The stored state was dropped, and the runtime must go back to the start of the log.
+    Rejected,
     /// Records are missing, so the replica looks for a snapshot.
     Searching {
         /// The first offset after the missing records, once it has been read.
@@ -49,6 +54,11 @@ impl State for Replica {
             .and_then(LogRecord::decode)
             .ok_or_else(|| LoadError::unreadable(format!("the record at offset {offset}")))?;
 
+        if let Phase::Stored(last) = self.phase {
+            self.verify_stored(last, &decoded);
+            return Ok(());
+        }
+
         let Phase::Searching { from, .. } = &mut self.phase else {
             return self.execute(&decoded).map(drop);
         };
@@ -68,7 +78,23 @@ impl State for Replica {
         Err(LoadError::newer_format("a snapshot outside the records"))
     }
 
+    fn resume(&mut self) -> Option<Offset> {
+        if core::mem::take(&mut self.may_resume) {
+            self.open_stored();
+        }
+
+        if matches!(self.phase, Phase::Stored(_)) {
+            Some(self.next)
+        } else {
+            None
+        }
+    }
+
     fn note_gap(&mut self) {
+        if matches!(self.phase, Phase::Stored(_)) {
+            self.reject_stored("is older than the start of the log");
+        }
+
         self.clear();
         self.phase = Phase::Searching {
             from: None,
@@ -101,14 +127,18 @@ impl State for Replica {
         self.next = Offset::ZERO;
         self.sessions = Sessions::default();
         self.schedule = Schedule::default();
+        self.changes = None;
     }
 
     fn take_rewind(&mut self) -> Option<Offset> {
-        if !matches!(self.phase, Phase::Restored) {
-            return None;
-        }
+        self.phase = match self.phase {
+            Phase::Restored => Phase::Ready,
+            Phase::Rejected => Phase::Empty,
+            Phase::Empty | Phase::Stored(_) | Phase::Searching { .. } | Phase::Ready => {
+                return None;
+            }
+        };
 
-        self.phase = Phase::Ready;
         Some(self.next)
     }
 

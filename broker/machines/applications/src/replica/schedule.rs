@@ -1,10 +1,13 @@
 //! Measures the log since its last complete snapshot. Every replica does so, because any of them may become the leader.
 
 use super::size;
+use crate::fields::Fields;
 use crate::record::LogRecord;
+use alloc::vec::Vec;
+use bytes::BufMut;
 use raftline_proto::ids::Offset;
 
-#[derive(Debug, Default)]
+#[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Schedule {
     /// The size of all records that this replica has applied, apart from snapshots.
     command_bytes: u64,
@@ -14,7 +17,7 @@ pub(super) struct Schedule {
     incomplete_bytes: u64,
 }
 
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct SnapshotExtent {
     up_to: Offset,
     parts: u64,
@@ -69,6 +72,42 @@ impl Schedule {
     /// Returns the offset below which the last complete snapshot replaces the log.
     pub fn replaced_below(&self) -> Option<Offset> {
         self.complete.map(|last| last.up_to)
+    }
+
+    pub fn write(&self, encoded: &mut Vec<u8>) {
+        encoded.put_u64(self.command_bytes);
+        encoded.put_u64(self.incomplete_bytes);
+
+        for extent in [self.complete, self.partial] {
+            encoded.put_u8(u8::from(extent.is_some()));
+            if let Some(extent) = extent {
+                encoded.put_u64(extent.up_to.0);
+                encoded.put_u64(extent.parts);
+                encoded.put_u64(extent.bytes);
+                encoded.put_u64(extent.command_bytes);
+            }
+        }
+    }
+
+    pub fn read(fields: &mut Fields<'_>) -> Option<Self> {
+        let mut schedule = Self {
+            command_bytes: fields.number()?,
+            incomplete_bytes: fields.number()?,
+            ..Self::default()
+        };
+
+        for extent in [&mut schedule.complete, &mut schedule.partial] {
+            if fields.byte()? == 1 {
+                *extent = Some(SnapshotExtent {
+                    up_to: Offset(fields.number()?),
+                    parts: fields.number()?,
+                    bytes: fields.number()?,
+                    command_bytes: fields.number()?,
+                });
+            }
+        }
+
+        Some(schedule)
     }
 }
 

@@ -1,15 +1,17 @@
 //! Writes the leader's snapshots into the log, and then deletes the log before them. Only one part is uncommitted at a
 //! time, which bounds both the memory and the delay for commands.
 
-use super::Replica;
 use super::schedule::Schedule;
+use super::{Leader, Replica, failure};
 use crate::application::Fault;
 use crate::limits::{
-    CHUNK_BYTES, CHUNK_PAUSE, CHUNK_WARNING_TIME, PART_RETRY_PAUSE, SNAPSHOT_RETRY_PAUSE,
-    TRIM_ATTEMPTS, TRIM_DELAY,
+    CHUNK_BYTES, CHUNK_PAUSE, CHUNK_WARNING_TIME, PART_RETRY_PAUSE, SNAPSHOT_REQUESTS_MAX,
+    SNAPSHOT_RETRY_PAUSE, TRIM_ATTEMPTS, TRIM_DELAY,
 };
+use crate::messages::Answer;
 use crate::record::{LogRecord, Part, PartContent};
 use alloc::string::String;
+use alloc::vec::Vec;
 use alloc::{format, vec};
 use bytes::Bytes;
 use core::sync::atomic::Ordering;
@@ -17,10 +19,13 @@ use raftline_machines::machine::{Output, Outputs};
 use raftline_machines::progress::Activity;
 use raftline_proto::ids::Offset;
 use raftline_proto::time::Monotonic;
+use raftline_shard::types::RequestId;
 
 #[derive(Default)]
 pub(super) struct SnapshotWriter {
     snapshot: Option<OpenSnapshot>,
+    /// The requests for a snapshot that has not begun.
+    requests: Vec<RequestId>,
     paused_until: Option<Monotonic>,
     trim: Option<PlannedTrim>,
     /// The deletion that the runtime must request now.
@@ -39,6 +44,8 @@ struct OpenSnapshot {
     part: Option<Part>,
     is_appending: bool,
     progressed_at: Monotonic,
+    /// The requests that arrived before the state was frozen.
+    requests: Vec<RequestId>,
 }
 
 struct PlannedTrim {
@@ -83,6 +90,19 @@ impl SnapshotWriter {
         }
     }
 
+    /// Forgets the open snapshot, and answers all requests.
+    pub fn cancel(&mut self, answer: &Answer, outputs: &mut Outputs<Replica>) {
+        self.close(answer, outputs);
+        respond(core::mem::take(&mut self.requests), answer, outputs);
+    }
+
+    /// Forgets the open snapshot, and answers the requests that wait for it.
+    fn close(&mut self, answer: &Answer, outputs: &mut Outputs<Replica>) {
+        if let Some(snapshot) = self.snapshot.take() {
+            respond(snapshot.requests, answer, outputs);
+        }
+    }
+
     /// Plans to append the uncommitted part again. If the first copy commits after all, the runtime ends this
     /// leadership before it appends the second.
     pub fn roll_back(&mut self, now: Monotonic) {
@@ -98,6 +118,19 @@ impl SnapshotWriter {
 }
 
 impl Replica {
+    /// Makes a request wait for the next snapshot. Returns false if it cannot.
+    pub(super) fn queue_snapshot_request(&mut self, id: RequestId) -> bool {
+        if self.is_serving()
+            && let Some(leader) = &mut self.leader
+            && leader.writer.requests.len() < SNAPSHOT_REQUESTS_MAX
+        {
+            leader.writer.requests.push(id);
+            return true;
+        }
+
+        false
+    }
+
     /// Starts a snapshot or appends its next part, if either is due.
     pub(super) fn write_snapshot(&mut self, now: Monotonic, outputs: &mut Outputs<Self>) {
         match self.next_part(now) {
@@ -105,6 +138,9 @@ impl Replica {
             Ok(Some(part)) => outputs.push(Output::Append {
                 records: vec![LogRecord::Part(part)],
             }),
+            Err(fault) if self.application.is_damaged() => {
+                self.failure = Some(failure("reading its stored state", &fault));
+            }
             // A snapshot only reads the state, and would panic on the next leader too.
             Err(Fault::Error(why) | Fault::Panic(why)) => {
                 self.application.end_snapshot();
@@ -115,7 +151,7 @@ impl Replica {
                 let warning = format!(
                     "the state machine failed to write a snapshot, so the log keeps growing: {why}"
                 );
-                leader.writer.snapshot = None;
+                leader.writer.cancel(&Answer::Invalid(why), outputs);
                 leader.writer.paused_until = Some(now + SNAPSHOT_RETRY_PAUSE);
                 if leader.writer.warning.replace(warning.clone()).is_none() {
                     outputs.push(Output::Notice(warning));
@@ -124,7 +160,7 @@ impl Replica {
         }
     }
 
-    pub(super) fn part_committed(&mut self, now: Monotonic) {
+    pub(super) fn part_committed(&mut self, now: Monotonic, outputs: &mut Outputs<Self>) {
         let Some(writer) = self.leader.as_mut().map(|leader| &mut leader.writer) else {
             return;
         };
@@ -137,7 +173,7 @@ impl Replica {
         snapshot.progressed_at = now;
 
         if snapshot.part.take().is_some_and(|part| part.is_last()) {
-            writer.snapshot = None;
+            writer.close(&Answer::Reply(Bytes::new()), outputs);
             writer.warning = None;
             writer.plan_trim(now, &self.schedule);
 
@@ -146,7 +182,21 @@ impl Replica {
         }
     }
 
+    fn is_snapshot_due(&self) -> bool {
+        self.leader.as_ref().is_some_and(|Leader { writer, .. }| {
+            let is_wanted =
+                !writer.requests.is_empty() || self.schedule.is_due(self.snapshot_bytes);
+            is_wanted && writer.snapshot.is_none() && writer.paused_until.is_none()
+        })
+    }
+
     fn next_part(&mut self, now: Monotonic) -> Result<Option<Part>, Fault> {
+        // A persistent machine freezes the state of its last commit.
+        let is_due = self.is_snapshot_due();
+        if is_due {
+            self.write_checkpoint();
+        }
+
         let is_serving = self.is_serving();
         let writer = self.leader.as_mut().map(|leader| &mut leader.writer);
         let Some(writer) = writer.filter(|writer| is_serving && writer.paused_until.is_none())
@@ -154,7 +204,7 @@ impl Replica {
             return Ok(None);
         };
 
-        if writer.snapshot.is_none() && self.schedule.is_due(self.snapshot_bytes) {
+        if is_due {
             self.progress
                 .track(Activity::Snapshot, || self.application.begin_snapshot())?;
             writer.snapshot = Some(OpenSnapshot {
@@ -164,6 +214,7 @@ impl Replica {
                 part: None,
                 is_appending: false,
                 progressed_at: now,
+                requests: core::mem::take(&mut writer.requests),
             });
         }
 
@@ -200,5 +251,14 @@ impl Replica {
         }
 
         Ok(snapshot.part.clone())
+    }
+}
+
+fn respond(requests: Vec<RequestId>, answer: &Answer, outputs: &mut Outputs<Replica>) {
+    for request in requests {
+        outputs.push(Output::Respond {
+            request,
+            answer: answer.clone(),
+        });
     }
 }

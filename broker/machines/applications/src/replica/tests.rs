@@ -1,5 +1,9 @@
 //! Tests of one replica, without a runtime. The simulator's counter covers whole clusters.
 
+extern crate std;
+
+mod checkpoints;
+
 use super::*;
 use crate::application::Chunk;
 use crate::limits::{PART_RETRY_PAUSE, TRIM_DELAY};
@@ -17,7 +21,11 @@ use raftline_shard::image::MetadataImage;
 struct Text {
     state: Vec<u8>,
     frozen: Option<Bytes>,
+    /// The state and the checkpoint of the last commit, if the application is persistent.
+    file: Option<File>,
 }
+
+type File = Arc<std::sync::Mutex<Option<(Vec<u8>, Vec<u8>)>>>;
 
 impl Application for Text {
     fn start(&mut self) -> Result<(), Fault> {
@@ -25,7 +33,8 @@ impl Application for Text {
     }
 
     fn stop(&mut self) {
-        *self = Self::default();
+        self.state.clear();
+        self.frozen = None;
     }
 
     fn check(&self, _: &[u8]) -> Result<(), Fault> {
@@ -59,6 +68,23 @@ impl Application for Text {
 
     fn restore(&mut self, chunk: Chunk) -> Result<(), Fault> {
         self.state.extend_from_slice(&chunk.bytes);
+        Ok(())
+    }
+
+    fn is_persistent(&self) -> bool {
+        self.file.is_some()
+    }
+
+    fn resume(&mut self) -> Result<Option<Vec<u8>>, Fault> {
+        let stored = self.file.as_ref().unwrap().lock().unwrap().clone();
+        let (state, checkpoint) = stored.unzip();
+        self.state = state.unwrap_or_default();
+
+        Ok(checkpoint)
+    }
+
+    fn commit(&mut self, checkpoint: Vec<u8>) -> Result<(), Fault> {
+        *self.file.as_ref().unwrap().lock().unwrap() = Some((self.state.clone(), checkpoint));
         Ok(())
     }
 }

@@ -59,13 +59,22 @@ enum FeedStep {
         ticket: Ticket,
         part: u32,
     },
+    /// The stored state is ahead of this replica's committed log, so the runtime asks for the group's.
+    Confirming(Ticket),
     Reading(Ticket),
 }
 
 impl Feed {
     pub fn awaits(&self, ticket: Ticket) -> bool {
-        matches!(self.step, FeedStep::Describing(it) | FeedStep::Restoring { ticket: it, .. } | FeedStep::Reading(it)
-            if it == ticket)
+        match self.step {
+            FeedStep::Describing(awaited)
+            | FeedStep::Restoring {
+                ticket: awaited, ..
+            }
+            | FeedStep::Confirming(awaited)
+            | FeedStep::Reading(awaited) => awaited == ticket,
+            FeedStep::Idle | FeedStep::Paused(_) | FeedStep::Failed(_) => false,
+        }
     }
 
     pub const fn deadline(&self) -> Option<Monotonic> {
@@ -107,6 +116,16 @@ impl<M: Machine> Runtime<M> {
             (FeedStep::Restoring { .. }, _) => {
                 self.clear(now, actions);
                 self.retry_later(now);
+                Ok(())
+            }
+            (FeedStep::Confirming(_), LogReply::Confirmed(end)) => {
+                if self.machine.resume().is_some_and(|last| last >= end) {
+                    actions.push(Action::Report(RuntimeEvent::Reloads(
+                        "its stored state is ahead of the group's log. No action is needed",
+                    )));
+                    self.clear(now, actions);
+                }
+                self.describe(actions);
                 Ok(())
             }
             (
@@ -162,6 +181,17 @@ impl<M: Machine> Runtime<M> {
             self.feed.began = Some(now.monotonic);
             self.restore_part(0, actions);
         } else {
+            if self.feed.position == Offset::ZERO
+                && let Some(last) = self.machine.resume()
+            {
+                // A restart forgets which records are committed, and a power cut may lose the end of the local log.
+                if last >= state.end {
+                    self.feed.step = FeedStep::Confirming(self.ask(LogRequest::ReadIndex, actions));
+                    return;
+                }
+                self.feed.position = last;
+            }
+
             self.skip_to(state.start);
             // The machine must know of its setback before it answers any request.
             let may_lead = is_elected && !self.history.is_recovering();

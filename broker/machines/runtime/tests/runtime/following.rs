@@ -285,3 +285,54 @@ fn confirmed_reads_are_served_in_steps_and_can_be_dropped_in_between() {
     assert_eq!(world.take(), [Respond(77, Reply::Committed(1))]);
     assert!(!world.runtime.has_applied_reads());
 }
+
+/// Starts a follower whose stored state ends with the record 7, while its log is committed only below `end`.
+fn resuming(end: u64) -> World {
+    let machine = CountingMachine {
+        stored: Some(Offset(7)),
+        ..CountingMachine::default()
+    };
+    let mut world = World::begin_with(machine, end);
+    world.state(false);
+    world.snapshot(None);
+    world.take();
+    world.state(false);
+
+    world
+}
+
+#[test]
+fn a_stored_state_continues_at_its_last_record() {
+    assert_eq!(resuming(8).take(), [read(7)]);
+}
+
+#[test]
+fn a_stored_state_ahead_of_the_local_log_waits_for_the_groups_log() {
+    let is_check = |request: &LogRequest| *request == LogRequest::ReadIndex;
+    let mut world = resuming(5);
+    assert_eq!(world.take(), [Ask(LogRequest::ReadIndex)]);
+
+    world.reply(is_check, |_| LogReply::Failed);
+    world.pass(SETTLE_PAUSE, 0);
+    world.state(false);
+    assert!(world.runtime.is_loading());
+
+    world.end = 9;
+    world.reply(is_check, |_| LogReply::Confirmed(Offset(9)));
+    world.state(false);
+    assert_eq!(world.take().last(), Some(&read(7)));
+}
+
+#[test]
+fn a_stored_state_ahead_of_the_groups_log_is_rebuilt() {
+    let mut world = resuming(5);
+    world.reply(
+        |request| *request == LogRequest::ReadIndex,
+        |_| LogReply::Confirmed(Offset(7)),
+    );
+
+    world.state(false);
+    world.snapshot(None);
+    world.state(false);
+    assert_eq!(world.take().last(), Some(&read(0)));
+}

@@ -32,6 +32,8 @@ struct CountingMachine {
     old: Vec<KeyValue>,
     /// True after a gap that followed a record.
     is_broken: bool,
+    /// The last record of a stored state.
+    stored: Option<Offset>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,6 +64,10 @@ impl State for CountingMachine {
         };
         self.committed += u64::from(*committed);
         Ok((*committed).into())
+    }
+
+    fn resume(&mut self) -> Option<Offset> {
+        self.stored
     }
 
     fn note_gap(&mut self) {
@@ -212,12 +218,16 @@ struct World {
 impl World {
     /// Starts a follower of a log that ends at `end`.
     fn begin(end: u64) -> Self {
+        Self::begin_with(CountingMachine::default(), end)
+    }
+
+    fn begin_with(machine: CountingMachine, end: u64) -> Self {
         let now = Now {
             monotonic: Monotonic(1),
             wall: Timestamp(1_000_000_000_000),
         };
         let mut actions = Vec::new();
-        let runtime = Runtime::new(CountingMachine::default(), PACE, now, &mut actions);
+        let runtime = Runtime::new(machine, PACE, now, &mut actions);
         let mut world = Self {
             runtime,
             now,
