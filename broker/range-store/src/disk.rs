@@ -8,6 +8,7 @@ use redb::{
     Database, Error, ReadTransaction, ReadableDatabase, ReadableTable, TableDefinition,
     WriteTransaction,
 };
+use std::cmp::Ordering;
 use std::ops::Bound;
 use std::path::Path;
 
@@ -92,6 +93,7 @@ impl Disk {
 
 pub(crate) fn get(table: &Table<'_>, key: &[u8]) -> Result<Option<Bytes>, Error> {
     let Some(record) = table.get(key)? else {
+        verify_absence(table, key)?;
         return Ok(None);
     };
 
@@ -160,6 +162,32 @@ pub(crate) fn page(
 
         page.pairs.push((key, Bytes::copy_from_slice(value)));
     }
+}
+
+/// Checks the records on both sides of a missing key. A corrupt key or branch can lead a search astray, but the search
+/// then ends beside a record that has a wrong checksum or is on the wrong side.
+fn verify_absence(table: &Table<'_>, key: &[u8]) -> Result<(), Error> {
+    let unbounded: Bound<&[u8]> = Bound::Unbounded;
+    let mut below = table.range((unbounded, Bound::Excluded(key)))?;
+    let mut above = table.range((Bound::Included(key), unbounded))?;
+
+    for (neighbor, side) in [
+        (below.next_back(), Ordering::Less),
+        (above.next(), Ordering::Greater),
+    ] {
+        let Some((stored, record)) = neighbor.transpose()? else {
+            continue;
+        };
+
+        let stored_key: &[u8] = stored.value();
+        verified(stored_key, record.value())?;
+
+        if stored_key.cmp(key) != side {
+            return Err(Error::Corrupted("the keys are out of order".to_owned()));
+        }
+    }
+
+    Ok(())
 }
 
 /// Returns a record's value.

@@ -2,20 +2,25 @@
 //!
 //! Two nodes can both believe that they lead. That is harmless, because a region checks each step against its state.
 
+mod claim;
 mod recovery;
 mod split;
 
 use crate::groups::{Groups, RegionGroup};
-use crate::limits::{DRIVER_FAILURE_PAUSE, DRIVER_INTERVAL, DRIVER_TIMEOUT, REVIEW_INTERVAL};
+use crate::limits::{
+    DRIVER_FAILURE_PAUSE, DRIVER_INTERVAL, DRIVER_TIMEOUT, REVIEW_INTERVAL, SPLIT_PAUSE_MAX,
+    SPLIT_PAUSE_MIN,
+};
 use crate::messages::{Command, Query, Refusal, Response, Transition};
 use crate::state::{Phase, RegionId, State};
 use crate::survey::describe;
 use crate::{Error, SplitStep};
+use claim::Claim;
 use futures_util::FutureExt;
 use raftline_embed::{Consistency, ProposeError};
-use std::collections::BTreeMap;
 use std::sync::Arc;
-use tokio::task::{AbortHandle, JoinHandle, JoinSet};
+use std::time::Duration;
+use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Instant, sleep};
 
 /// The worker for one region that this node leads.
@@ -24,6 +29,10 @@ struct Driver {
     id: RegionId,
     group: RegionGroup,
     reviewed_at: Instant,
+    /// The earliest time for the next split, and the pause if that one fails.
+    split_due_at: Instant,
+    split_pause: Duration,
+    _claim: Claim,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -38,34 +47,41 @@ enum Failure {
     Proposal(#[from] ProposeError),
     #[error("the controller or the groups {0:?} do not answer. Check `raftline cluster health`")]
     IncompleteSurvey(Vec<String>),
+    #[error(
+        "a new region's group was not created in time. Check `raftline cluster health`, and that enough nodes accept replicas"
+    )]
+    CreationTimeout,
 }
 
 /// Starts the task that runs a driver for each region that this node leads. Aborting it aborts the drivers.
-pub(crate) fn spawn(groups: Arc<Groups>) -> JoinHandle<()> {
-    tokio::spawn(supervise(groups).boxed())
+pub(crate) fn spawn(groups: Arc<Groups>, address: String) -> JoinHandle<()> {
+    tokio::spawn(supervise(groups, address).boxed())
 }
 
-async fn supervise(groups: Arc<Groups>) {
+async fn supervise(groups: Arc<Groups>, address: String) {
     let mut tasks = JoinSet::new();
-    let mut running: BTreeMap<RegionId, AbortHandle> = BTreeMap::new();
 
     while !groups.catalog.is_stopped() {
         while tasks.try_join_next().is_some() {}
-        running.retain(|_, task| !task.is_finished());
 
         for (id, group) in groups.known() {
-            let is_leader = group.leadership().leader == Some(groups.catalog.node_id());
-            if !is_leader || running.contains_key(&id) {
+            if group.leadership().leader != Some(groups.catalog.node_id()) {
                 continue;
             }
+            let Some(claim) = Claim::take(&address, group.name()) else {
+                continue;
+            };
 
             let driver = Driver {
                 groups: Arc::clone(&groups),
                 id,
                 group: group.with_timeout(DRIVER_TIMEOUT),
                 reviewed_at: Instant::now(),
+                split_due_at: Instant::now(),
+                split_pause: SPLIT_PAUSE_MIN,
+                _claim: claim,
             };
-            running.insert(id, tasks.spawn(driver.run().boxed()));
+            tasks.spawn(driver.run().boxed());
         }
 
         sleep(DRIVER_INTERVAL).await;
@@ -135,21 +151,36 @@ impl Driver {
             }
         }
 
-        if let Some(key) = self.split_key(&state).await? {
-            match self.split(key).await {
-                // The region may be waiting for its moves to expire.
-                Err(Failure::Refused(Refusal::Busy)) => {}
-                result => return result,
+        // None of these failures may keep the other work from running.
+        let purged = self.purge(&state).await;
+
+        let mut reviewed = Ok(());
+        if self.is_review_due() {
+            reviewed = self.review_moves(&state).await;
+        }
+
+        self.split_if_due(&state).await.and(purged).and(reviewed)
+    }
+
+    async fn split_if_due(&mut self, state: &State) -> Result<(), Failure> {
+        if Instant::now() < self.split_due_at {
+            return Ok(());
+        }
+        let Some(key) = self.split_key(state).await? else {
+            return Ok(());
+        };
+
+        let result = self.split(key).await;
+        match &result {
+            Ok(()) => self.split_pause = SPLIT_PAUSE_MIN,
+            Err(Failure::Refused(_)) => {}
+            Err(_) => {
+                self.split_due_at = Instant::now() + self.split_pause;
+                self.split_pause = (self.split_pause * 2).min(SPLIT_PAUSE_MAX);
             }
         }
 
-        self.purge(&state).await?;
-
-        if self.is_review_due() {
-            self.review_moves(&state).await?;
-        }
-
-        Ok(())
+        result
     }
 
     fn is_review_due(&mut self) -> bool {

@@ -54,3 +54,10 @@ pub(crate) const REVIEW_INTERVAL: Duration = Duration::from_secs(2);
 /// The time for one call of the driver, and its pause after a failure.
 pub(crate) const DRIVER_TIMEOUT: Duration = Duration::from_secs(15);
 pub(crate) const DRIVER_FAILURE_PAUSE: Duration = Duration::from_millis(500);
+
+/// The time for creating a child's group. The parent counts writes meanwhile, and may seal the moving half.
+pub(crate) const CREATION_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The pause after a failed split. It doubles with each further failure.
+pub(crate) const SPLIT_PAUSE_MIN: Duration = Duration::from_secs(1);
+pub(crate) const SPLIT_PAUSE_MAX: Duration = Duration::from_secs(16);

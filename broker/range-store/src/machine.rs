@@ -11,7 +11,6 @@ use crate::messages::{Change, Command, Direction, Outcome, Page, Query, Refusal,
 use crate::state::{Phase, State, era_of, require};
 use raftline_embed::{Codec, EntryInfo, PersistentMachine, Snapshot, StateMachine};
 use redb::ReadableTableMetadata;
-use std::cell::Cell;
 use std::io::{self, Read};
 use std::path::Path;
 use std::sync::Arc;
@@ -21,10 +20,19 @@ pub(crate) struct RegionMachine {
     disk: Disk,
     /// Written to the disk with each commit.
     state: State,
-    /// Set during a query, and cleared unless it panics. That also covers a panic inside redb.
-    has_failed_query: Cell<bool>,
-    /// The same for a snapshot's thread, which also clears it if only its writer fails.
-    has_failed_export: Arc<AtomicBool>,
+    /// Set once a query or a snapshot has failed to read the file.
+    is_damaged: Arc<AtomicBool>,
+}
+
+/// Sets its flag if a panic drops it. redb can panic at a corrupt page.
+struct PanicGuard<'a>(&'a AtomicBool);
+
+impl Drop for PanicGuard<'_> {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            self.0.store(true, Ordering::SeqCst);
+        }
+    }
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -48,26 +56,25 @@ impl StateMachine for RegionMachine {
     }
 
     fn query(&self, query: Query) -> Outcome {
-        let had_failed = self.has_failed_query.replace(true);
-        let answer = outcome(self.read(query));
-
-        self.has_failed_query.set(had_failed);
-        answer
+        let _guard = PanicGuard(&self.is_damaged);
+        outcome(self.read(query))
     }
 
     fn snapshot(&self) -> io::Result<Snapshot> {
         let view = self.disk.view();
         let state = self.state.clone();
-        let has_failed = Arc::clone(&self.has_failed_export);
+        let is_damaged = Arc::clone(&self.is_damaged);
 
         Ok(Snapshot::stream(move |writer| {
-            has_failed.store(true, Ordering::SeqCst);
-            let written = view
-                .and_then(|view| snapshot::export(&view, &state, writer))
-                .map_err(io::Error::other)?;
+            let _guard = PanicGuard(&is_damaged);
 
-            has_failed.store(false, Ordering::SeqCst);
-            written
+            match view.and_then(|view| snapshot::export(&view, &state, writer)) {
+                Ok(written) => written,
+                Err(error) => {
+                    is_damaged.store(true, Ordering::SeqCst);
+                    Err(io::Error::other(error))
+                }
+            }
         }))
     }
 
@@ -89,7 +96,7 @@ impl PersistentMachine for RegionMachine {
     }
 
     fn is_damaged(&self) -> bool {
-        self.has_failed_query.get() || self.has_failed_export.load(Ordering::SeqCst)
+        self.is_damaged.load(Ordering::SeqCst)
     }
 }
 
@@ -113,8 +120,7 @@ impl RegionMachine {
         Ok(Self {
             disk,
             state,
-            has_failed_query: Cell::new(false),
-            has_failed_export: Arc::default(),
+            is_damaged: Arc::default(),
         })
     }
 

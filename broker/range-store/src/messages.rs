@@ -54,10 +54,12 @@ pub(crate) enum Transition {
         pages: u64,
         bytes: u64,
     },
-    /// Names another child for the move that begins at `start`.
+    /// Names another child for the move that begins at `start`, if the move still has `old` and `pages`. A child
+    /// whose copy was completed meanwhile may be active.
     Redirect {
         start: Bytes,
         old: Option<RegionId>,
+        pages: Option<u64>,
         new: RegionId,
     },
     /// Records that the new child of a move has a complete copy.

@@ -90,6 +90,11 @@ impl State {
             || self.moves.iter().any(|moved| moved.child == Some(child))
     }
 
+    /// Returns whether splits must wait until a move has expired.
+    pub fn has_too_many_moves(&self) -> bool {
+        self.moves.iter().map(Move::bytes).sum::<usize>() > MOVES_BYTES_MAX
+    }
+
     /// Notes the era of a command. In a new one, this log and the children's logs may have lost their ends.
     pub fn enter(&mut self, era: u64) {
         if era == self.era {
@@ -176,11 +181,18 @@ impl State {
                 pages,
                 bytes,
             } => self.hand_over(child, pages, bytes)?,
-            Transition::Redirect { start, old, new } => {
+            Transition::Redirect {
+                start,
+                old,
+                pages,
+                new,
+            } => {
                 let is_meant = |moved: &&mut Move| moved.range.start == start && moved.child == old;
                 let found = self.moves.iter_mut().find(is_meant);
 
                 let moved = found.ok_or(Refusal::Outdated)?;
+                require(moved.pages == pages)?;
+
                 *moved = Move::redirected(moved.range.clone(), Some(new));
             }
             Transition::Recopied { child, pages } => self.move_of(child)?.pages = Some(pages),
@@ -242,8 +254,7 @@ impl State {
         require(self.range.contains(&key) && key != self.range.start)?;
 
         let has_other = self.split.as_ref().is_some_and(|split| split.key != key);
-        let moves_bytes: usize = self.moves.iter().map(Move::bytes).sum();
-        if has_other || moves_bytes > MOVES_BYTES_MAX {
+        if has_other || self.has_too_many_moves() {
             return Err(Refusal::Busy);
         }
 

@@ -52,7 +52,8 @@ impl RangeStore {
     /// Opens a store, and creates it if it does not exist.
     ///
     /// Every node must call this, and keep a handle while it runs. Until the last clone is dropped, a task on the
-    /// current Tokio runtime splits the regions that this node leads.
+    /// current Tokio runtime splits the regions that this node leads. If a node opens a store twice, each region
+    /// follows the options of either handle.
     ///
     /// # Errors
     /// Fails if the name is not a valid topic name of at most 200 characters, or if too few nodes run within 30 seconds.
@@ -70,7 +71,7 @@ impl RangeStore {
 
         let shared = Arc::new(Shared {
             router: Router::new(Arc::clone(&groups)),
-            driver: driver::spawn(groups),
+            driver: driver::spawn(groups, node.address().to_owned()),
         });
         Ok(Self { shared })
     }

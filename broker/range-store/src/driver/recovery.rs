@@ -66,6 +66,7 @@ impl Driver {
         let redirect = Transition::Redirect {
             start: moved.range.start.clone(),
             old: moved.child,
+            pages: moved.pages,
             new: id,
         };
         change(&self.group, redirect).await?;

@@ -2,7 +2,7 @@
 
 use super::{Driver, Failure, change, propose};
 use crate::groups::RegionGroup;
-use crate::limits::DRIVER_TIMEOUT;
+use crate::limits::{CREATION_TIMEOUT, DRIVER_TIMEOUT};
 use crate::messages::{Change, Command, Direction, Page, Query, Response, Transition};
 use crate::state::{RegionId, State};
 use crate::survey::describe;
@@ -24,6 +24,10 @@ pub(super) struct Child {
 impl Driver {
     /// Returns the key of a requested split, or else the middle of a region that is too large.
     pub(super) async fn split_key(&self, state: &State) -> Result<Option<Bytes>, Failure> {
+        if state.has_too_many_moves() {
+            return Ok(None);
+        }
+
         if let Some(split) = &state.split {
             return Ok(Some(split.key.clone()));
         }
@@ -133,8 +137,10 @@ impl Driver {
         Ok(())
     }
 
+    /// Creates a child's group. One that appears after the timeout is an orphan, and deletes itself.
     pub(super) async fn create_child(&self, id: RegionId) -> Result<Child, Failure> {
-        let group = self.groups.create(id).await?;
+        let creation = tokio::time::timeout(CREATION_TIMEOUT, self.groups.create(id));
+        let group = creation.await.map_err(|_| Failure::CreationTimeout)??;
 
         Ok(Child {
             id,

@@ -327,3 +327,73 @@ fn a_wrong_checksum_is_damage_and_a_cancelled_snapshot_is_not() {
     assert!(std::panic::catch_unwind(query).is_err());
     assert!(region.machine.is_damaged());
 }
+
+#[test]
+fn a_running_snapshot_is_not_damage() {
+    struct Observer(Arc<AtomicBool>);
+
+    impl io::Write for Observer {
+        fn write(&mut self, buffer: &[u8]) -> io::Result<usize> {
+            assert!(!self.0.load(Ordering::SeqCst));
+            Ok(buffer.len())
+        }
+
+        fn flush(&mut self) -> io::Result<()> {
+            Ok(())
+        }
+    }
+
+    let mut region = Replica::root(&["a"]);
+    region.machine.commit(b"intact").unwrap();
+
+    let mut observer = Observer(Arc::clone(&region.machine.is_damaged));
+    let snapshot = region.machine.snapshot().unwrap();
+    snapshot.write_to(&mut observer).unwrap();
+    assert!(!region.machine.is_damaged());
+}
+
+#[test]
+fn a_key_with_a_flipped_bit_does_not_read_as_absent() {
+    for flipped in ["l", "o"] {
+        let region = Replica::root(&["a", "m", "x"]);
+        assert_eq!(region.get("n"), Ok(Response::Value(None)));
+
+        let mut pairs = region.machine.disk.table(PAIRS).unwrap();
+        let record = pairs
+            .remove(b"m".as_slice())
+            .unwrap()
+            .unwrap()
+            .value()
+            .to_vec();
+        pairs.insert(flipped.as_bytes(), record.as_slice()).unwrap();
+
+        assert!(disk::get(&pairs, b"m").is_err());
+    }
+}
+
+#[test]
+fn a_delayed_redirect_cannot_abandon_a_complete_copy() {
+    let second = RegionId(8);
+    let redirect = |old, pages, new| Transition::Redirect {
+        start: bytes("m"),
+        old: Some(old),
+        pages,
+        new,
+    };
+
+    let mut parent = Replica::root(&["x"]);
+    parent.begin("m");
+    parent.change(Transition::Seal(CHILD)).unwrap();
+    parent.hand_over(4).unwrap();
+    parent.change(redirect(CHILD, Some(1), second)).unwrap();
+
+    let recopied = Transition::Recopied {
+        child: second,
+        pages: 1,
+    };
+    parent.change(recopied).unwrap();
+
+    let delayed = redirect(second, None, RegionId(9));
+    assert_eq!(parent.change(delayed), Err(Refusal::Outdated));
+    assert!(parent.machine.state.refers_to(second));
+}

@@ -78,6 +78,20 @@ async fn a_batch_that_spans_regions_changes_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_store_that_is_opened_twice_splits_until_its_last_handle_is_dropped() {
+    let mut cluster = Cluster::start(1).await;
+    let first = cluster.open("twice", Options::default()).await.remove(0);
+    let second = cluster.open("twice", Options::default()).await.remove(0);
+
+    first.split_at("m").await.unwrap();
+    drop(first);
+    second.split_at("f").await.unwrap();
+    assert_eq!(second.regions().await.unwrap().len(), 3);
+
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn regions_split_by_size_while_they_are_written() {
     const SPLIT_BYTES: u64 = 64 << 10;
 
