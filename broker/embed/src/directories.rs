@@ -11,7 +11,6 @@ use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Once};
-use tempfile::TempDir;
 
 pub(crate) struct Directories {
     path: PathBuf,
@@ -105,7 +104,9 @@ impl Directories {
 
             let image = broker.view.image();
             let mut partitions = image.topics.iter().flat_map(|topic| &topic.partitions);
-            if partitions.any(|it| it.group == group && it.replicas.contains(&own)) {
+            if partitions.any(|it| {
+                it.group == group && it.replicas.contains(&own) && !it.witnesses().contains(&own)
+            }) {
                 continue;
             }
 
@@ -125,10 +126,13 @@ impl StateDirectory {
             return Ok(());
         }
 
-        let trash = TempDir::new_in(self.directories.temporary())?;
-        fs::rename(&self.path, trash.path().join("deleted"))?;
+        // A full disk would refuse a new directory as the target.
+        let name = format!("deleted.{:x}", rand::random::<u64>());
+        let trash = self.directories.temporary().join(name);
+        fs::rename(&self.path, &trash)?;
+        File::open(self.directories.path.join(PERSISTENT))?.sync_all()?;
 
-        File::open(self.directories.path.join(PERSISTENT))?.sync_all()
+        fs::remove_dir_all(trash)
     }
 }
 

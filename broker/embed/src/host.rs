@@ -125,6 +125,13 @@ impl<M: StateMachine> Application for Host<M> {
                 self.open_persistent(&directory)
             })
         } else {
+            // An earlier version of the program may have registered the machine as persistent.
+            drop(
+                self.registration
+                    .directories
+                    .claim(&self.group, self.id)
+                    .and_then(|it| it.delete()),
+            );
             guarded(self.creator())
         };
 
@@ -136,6 +143,7 @@ impl<M: StateMachine> Application for Host<M> {
         // Both threads may use the machine's directory.
         self.snapshot = None;
         drop(self.writer.take().map(JoinHandle::join));
+        let is_damaged = self.is_damaged();
         let parts = (
             self.restore.take().map(Restore::finish),
             self.instance.take(),
@@ -143,6 +151,11 @@ impl<M: StateMachine> Application for Host<M> {
 
         // The machine is gone even if its destructor panics.
         drop(catch_unwind(AssertUnwindSafe(|| drop(parts))));
+
+        // Otherwise a restart before the rebuild would open the files again. The rebuild repeats a failed deletion.
+        if is_damaged && let Some(directory) = &self.directory {
+            drop(directory.delete());
+        }
     }
 
     fn check(&self, command: &[u8]) -> Result<(), Fault> {
@@ -173,12 +186,14 @@ impl<M: StateMachine> Application for Host<M> {
         })
     }
 
-    fn begin_snapshot(&mut self) -> Result<(), Fault> {
-        if self
-            .writer
+    fn is_writing_snapshot(&self) -> bool {
+        self.writer
             .as_ref()
             .is_some_and(|writer| !writer.is_finished())
-        {
+    }
+
+    fn begin_snapshot(&mut self) -> Result<(), Fault> {
+        if self.is_writing_snapshot() {
             return Err(Fault::Error(
                 "the stream of a cancelled snapshot has not ended".to_owned(),
             ));

@@ -76,8 +76,8 @@ pub trait PersistentMachine: StateMachine {
     /// After an error, as after `None`, the library empties the directory and creates the machine again.
     fn checkpoint(&self) -> io::Result<Option<Vec<u8>>>;
 
-    /// Returns whether the machine has found its files corrupt. Called after a query or a snapshot has failed. If so, the
-    /// replica is rebuilt from its log, and another replica answers the query.
+    /// Returns whether the machine has found its files corrupt. Called after a query or a snapshot has failed, and before
+    /// the machine is dropped. If so, the replica is rebuilt from its log, and another replica answers the query.
     fn is_damaged(&self) -> bool {
         false
     }

@@ -36,7 +36,7 @@ const fn key(
 }
 
 /// All metrics, in output order.
-pub(crate) const METRICS: [MetricKey; 144] = [
+pub(crate) const METRICS: [MetricKey; 145] = [
     key(
         "raftline_build_info",
         Gauge,

@@ -25,6 +25,11 @@ pub trait Application: Send {
 
     fn query(&self, query: &[u8]) -> Result<Bytes, Fault>;
 
+    /// Returns whether a snapshot, possibly a cancelled one, is still being written. No other can begin meanwhile.
+    fn is_writing_snapshot(&self) -> bool {
+        false
+    }
+
     /// Freezes the current state for [`Application::next_chunk`].
     fn begin_snapshot(&mut self) -> Result<(), Fault>;
 

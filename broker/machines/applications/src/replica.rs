@@ -23,7 +23,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use alloc::{format, vec};
 use bytes::Bytes;
-use checkpoints::Changes;
+use checkpoints::{Changes, Origin};
 use core::sync::atomic::Ordering;
 use loader::Phase;
 use raftline_machines::history::LogHistory;
@@ -58,8 +58,7 @@ pub struct Replica {
     /// True until the replica has looked for a stored state.
     may_resume: bool,
     changes: Option<Changes>,
-    /// The history stamp of the log's latest setback, or 0.
-    setback: u64,
+    origin: Origin,
     /// A sentence for the operator that is not logged yet.
     notice: Option<String>,
 }
@@ -91,7 +90,7 @@ impl Replica {
             leader: None,
             failure: None,
             changes: None,
-            setback: 0,
+            origin: Origin::default(),
             notice: None,
         }
     }
@@ -334,7 +333,7 @@ impl Machine for Replica {
 
     /// Corrects nothing: a group refers to no other log, and its sessions are set back with its state.
     fn history_changed(&mut self, _: Now, history: &LogHistory, _: &mut Outputs<Self>) {
-        self.setback = history.own_setback().map_or(0, |setback| setback.stamp.0);
+        self.origin = Origin::of(history);
         self.eviction = if history.feature_level() >= KEPT_SEQUENCES_LEVEL {
             Eviction::RepliesOnly
         } else {

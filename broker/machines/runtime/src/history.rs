@@ -61,6 +61,12 @@ impl LogHistory {
         self.feature_level
     }
 
+    /// Returns the id of the state machine's own topic.
+    #[must_use]
+    pub fn own_topic_id(&self) -> Option<TopicId> {
+        self.own.map(|(topic, _)| topic)
+    }
+
     /// Returns the last setback of the state machine's own log.
     #[must_use]
     pub fn own_setback(&self) -> Option<Setback> {

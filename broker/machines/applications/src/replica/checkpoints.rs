@@ -14,6 +14,7 @@ use crate::sessions::Sessions;
 use alloc::format;
 use alloc::vec::Vec;
 use core::sync::atomic::Ordering;
+use raftline_machines::history::LogHistory;
 use raftline_machines::machine::State;
 use raftline_machines::progress::Activity;
 use raftline_proto::ids::Offset;
@@ -32,14 +33,37 @@ pub(super) struct Changes {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Fingerprint([u64; 4]);
 
+/// The log's history, according to the metadata.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Origin {
+    /// Half of the topic's random id.
+    pub topic: u64,
+    /// The history stamp of the log's latest setback, or 0.
+    pub setback: u64,
+}
+
 struct Checkpoint {
     /// The offset of the last applied record.
     offset: Offset,
     last: Fingerprint,
-    /// The history stamp of the log's latest setback, or 0.
-    setback: u64,
+    origin: Origin,
     schedule: Schedule,
     sessions: Sessions,
+}
+
+impl Origin {
+    pub fn of(history: &LogHistory) -> Self {
+        Self {
+            topic: history.own_topic_id().map_or(0, |id| (id.0 >> 64) as u64),
+            setback: history.own_setback().map_or(0, |setback| setback.stamp.0),
+        }
+    }
+
+    /// Returns whether a state from `stored` can belong to this log. After a start, the metadata may lack a setback that
+    /// the state knows of.
+    fn continues(self, stored: Self) -> bool {
+        self.topic == stored.topic && self.setback <= stored.setback
+    }
 }
 
 impl Fingerprint {
@@ -76,7 +100,10 @@ impl Checkpoint {
         }
 
         let offset = Offset(fields.number()?);
-        let setback = fields.number()?;
+        let origin = Origin {
+            topic: fields.number()?,
+            setback: fields.number()?,
+        };
         let mut last = Fingerprint([0; 4]);
         for number in &mut last.0 {
             *number = fields.number()?;
@@ -85,7 +112,7 @@ impl Checkpoint {
         Some(Self {
             offset,
             last,
-            setback,
+            origin,
             schedule: Schedule::read(&mut fields)?,
             sessions: Sessions::decode(fields.0)?,
         })
@@ -108,8 +135,9 @@ impl Replica {
         changes.last = last;
 
         let is_urgent = if let LogRecord::Part(part) = record {
-            // The log before this snapshot is deleted soon, and an older checkpoint could not be used without it.
-            part.is_last()
+            // The log before this snapshot will be deleted, and an older checkpoint could not be used without it. The
+            // last part spares a restart from reading the snapshot.
+            part.number == 0 || part.is_last()
         } else {
             changes.bytes += size(record);
             changes.bytes >= CHECKPOINT_BYTES
@@ -153,7 +181,11 @@ impl Replica {
     }
 
     fn encode_checkpoint(&self, last: Fingerprint) -> Vec<u8> {
-        let numbers = [&[self.next.0 - 1, self.setback][..], &last.0].concat();
+        let numbers = [
+            &[self.next.0 - 1, self.origin.topic, self.origin.setback][..],
+            &last.0,
+        ]
+        .concat();
 
         let mut encoded = encode(VERSION, &numbers, &[]);
         self.schedule.write(&mut encoded);
@@ -175,24 +207,24 @@ impl Replica {
         let Some(checkpoint) = Checkpoint::decode(&encoded) else {
             return self.reject_stored("has a checkpoint in an unknown format");
         };
-        if checkpoint.setback < self.setback {
-            return self.reject_stored("is older than a restore or an unsafe recovery");
+        if !self.origin.continues(checkpoint.origin) {
+            return self.reject_stored(OTHER_HISTORY);
         }
 
         self.next = checkpoint.offset;
         self.schedule = checkpoint.schedule;
         self.sessions = checkpoint.sessions;
-        self.phase = Phase::Stored(checkpoint.last);
+        self.phase = Phase::Stored(checkpoint.origin, checkpoint.last);
     }
 
     /// Compares the stored state's last record with the one that the log has at its offset.
-    pub(super) fn verify_stored(&mut self, last: Fingerprint, record: &LogRecord) {
-        if Fingerprint::of(record) == last {
+    pub(super) fn verify_stored(&mut self, origin: Origin, last: Fingerprint, record: &LogRecord) {
+        if self.origin.continues(origin) && Fingerprint::of(record) == last {
             self.next = Offset(self.next.0 + 1);
             self.phase = Phase::Ready;
             self.counts.resumes.fetch_add(1, Ordering::Relaxed);
         } else {
-            self.reject_stored("belongs to another history of the log");
+            self.reject_stored(OTHER_HISTORY);
             self.phase = Phase::Rejected;
         }
     }
@@ -204,6 +236,8 @@ impl Replica {
         ));
     }
 }
+
+const OTHER_HISTORY: &str = "is from another topic, or from before a restore or an unsafe recovery";
 
 /// The first byte of a checkpoint.
 const VERSION: u8 = 1;

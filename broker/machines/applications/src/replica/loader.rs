@@ -3,7 +3,7 @@
 //! A log is deleted only below a complete snapshot. A replica that finds records missing therefore reads the rest twice:
 //! first for the parts of a snapshot, and then, from the offset at which that snapshot was frozen, for the commands.
 
-use super::checkpoints::Fingerprint;
+use super::checkpoints::{Fingerprint, Origin};
 use super::schedule::Schedule;
 use super::{Replica, failure};
 use crate::record::{LogRecord, Part, PartContent};
@@ -20,7 +20,7 @@ pub(super) enum Phase {
     /// Nothing is loaded, and the application has not been started.
     Empty,
     /// A stored state is open, and the log must show that its last record has this fingerprint.
-    Stored(Fingerprint),
+    Stored(Origin, Fingerprint),
     /// The stored state was dropped, and the runtime must go back to the start of the log.
     Rejected,
     /// Records are missing, so the replica looks for a snapshot.
@@ -54,8 +54,8 @@ impl State for Replica {
             .and_then(LogRecord::decode)
             .ok_or_else(|| LoadError::unreadable(format!("the record at offset {offset}")))?;
 
-        if let Phase::Stored(last) = self.phase {
-            self.verify_stored(last, &decoded);
+        if let Phase::Stored(origin, last) = self.phase {
+            self.verify_stored(origin, last, &decoded);
             return Ok(());
         }
 
@@ -83,7 +83,7 @@ impl State for Replica {
             self.open_stored();
         }
 
-        if matches!(self.phase, Phase::Stored(_)) {
+        if matches!(self.phase, Phase::Stored(..)) {
             Some(self.next)
         } else {
             None
@@ -91,7 +91,7 @@ impl State for Replica {
     }
 
     fn note_gap(&mut self) {
-        if matches!(self.phase, Phase::Stored(_)) {
+        if matches!(self.phase, Phase::Stored(..)) {
             self.reject_stored("is older than the start of the log");
         }
 
@@ -134,7 +134,7 @@ impl State for Replica {
         self.phase = match self.phase {
             Phase::Restored => Phase::Ready,
             Phase::Rejected => Phase::Empty,
-            Phase::Empty | Phase::Stored(_) | Phase::Searching { .. } | Phase::Ready => {
+            Phase::Empty | Phase::Stored(..) | Phase::Searching { .. } | Phase::Ready => {
                 return None;
             }
         };

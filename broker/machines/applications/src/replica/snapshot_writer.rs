@@ -122,6 +122,8 @@ impl Replica {
     pub(super) fn queue_snapshot_request(&mut self, id: RequestId) -> bool {
         if self.is_serving()
             && let Some(leader) = &mut self.leader
+            // The stream of a cancelled snapshot normally ends soon, so it must not fail the request.
+            && (leader.writer.snapshot.is_some() || !self.application.is_writing_snapshot())
             && leader.writer.requests.len() < SNAPSHOT_REQUESTS_MAX
         {
             leader.writer.requests.push(id);

@@ -184,6 +184,11 @@ impl<M: Machine> Runtime<M> {
             if self.feed.position == Offset::ZERO
                 && let Some(last) = self.machine.resume()
             {
+                // The log is still opening. The step from this term to its real one could look like a recovery.
+                if state.term == Term::ZERO {
+                    return self.retry_later(now);
+                }
+
                 // A restart forgets which records are committed, and a power cut may lose the end of the local log.
                 if last >= state.end {
                     self.feed.step = FeedStep::Confirming(self.ask(LogRequest::ReadIndex, actions));

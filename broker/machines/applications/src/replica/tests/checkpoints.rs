@@ -73,9 +73,13 @@ fn a_state_from_another_history_is_rebuilt() {
 }
 
 #[test]
-fn a_state_from_before_a_setback_or_in_a_later_format_is_not_opened() {
+fn a_state_from_before_a_setback_or_of_another_topic_or_format_is_not_opened() {
     let mut replica = persistent(&stored());
-    replica.setback = 9;
+    replica.origin.setback = 9;
+    assert_eq!(replica.resume(), None);
+
+    let mut replica = persistent(&stored());
+    replica.origin.topic = 9;
     assert_eq!(replica.resume(), None);
 
     let file = stored();
@@ -84,10 +88,10 @@ fn a_state_from_before_a_setback_or_in_a_later_format_is_not_opened() {
 }
 
 #[test]
-fn a_complete_snapshot_and_large_commands_are_committed_at_once() {
+fn a_snapshot_and_large_commands_are_committed_at_once() {
     let large = logged(command(2, &vec![0; CHECKPOINT_BYTES]));
 
-    for record in [part(2, 0, last_chunk("a")), large] {
+    for record in [part(2, 0, chunk("a")), part(2, 1, last_chunk("a")), large] {
         let file = File::default();
         let mut replica = changed(&file);
         load(&mut replica, 2, &record);
