@@ -27,6 +27,7 @@ pub mod link_state;
 pub mod links;
 pub mod manifest;
 pub mod metadata;
+pub mod ordering;
 pub mod payload;
 pub mod producers;
 pub mod record_time;
