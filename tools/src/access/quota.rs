@@ -2,7 +2,7 @@
 
 use crate::support::failure::{Code, failure, require};
 use crate::support::global_options::GlobalOptions;
-use crate::support::output::table;
+use crate::support::output::{json_object, table};
 use clap::{Args, Subcommand};
 use raftline_client::descriptions::Quota;
 use raftline_proto::access::{QuotaEntity, QuotaKind, QuotaRate};
@@ -145,11 +145,12 @@ fn row(quota: &Quota) -> Vec<String> {
 
 /// Converts a quota to JSON. For a default quota, the name of the user, client id or address is null.
 fn document(quota: &Quota) -> Value {
-    let entity: Value = quota
-        .entity
-        .parts()
-        .map(|(entity_type, name)| (entity_type, name.name()))
-        .collect();
+    let entity = json_object(
+        quota
+            .entity
+            .parts()
+            .map(|(entity_type, name)| (entity_type, name.name())),
+    );
     json!({ "entity": entity, "key": quota.kind.name(), "rate": quota.rate.map(QuotaRate::get) })
 }
 

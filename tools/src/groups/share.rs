@@ -14,8 +14,8 @@ use clap::{Args, Subcommand};
 use futures_util::{StreamExt, stream};
 use raftline_client::descriptions::{ShareGroupDescription, ShareGroupPartition};
 use raftline_client::{Admin, ErrorCode, Offset, PartitionIndex, StartAt, Timestamp};
+use raftline_proto::ordering::CollectOrdered;
 use serde_json::{Value, json};
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// The subcommands of `raftline share`.
@@ -298,7 +298,7 @@ async fn reset(common: &GlobalOptions, admin: &Admin, args: ShareResetArgs) -> a
         );
     }
 
-    let mut topics = BTreeSet::from_iter(topic);
+    let mut topics = topic.into_iter().collect_set();
     topics.extend(
         progress
             .iter()
@@ -325,7 +325,7 @@ async fn reset(common: &GlobalOptions, admin: &Admin, args: ShareResetArgs) -> a
         let offsets = resets
             .iter()
             .map(|reset| (reset.partition.clone(), reset.to))
-            .collect();
+            .collect_map();
         admin.reset_share_group(&group, &offsets).await?;
     }
 

@@ -8,6 +8,7 @@ use crate::support::output::{note, table};
 use anyhow::Context as _;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args as _, Subcommand};
+use raftline_proto::ordering::CollectOrdered;
 use raftline_security::{files, text};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -87,8 +88,8 @@ fn deserialize_contexts<'de, D: serde::Deserializer<'de>>(
     let contexts = BTreeMap::<String, BTreeMap<String, WrittenFlag>>::deserialize(deserializer)?;
     Ok(contexts
         .into_iter()
-        .map(|(name, flags)| (name, flags.into_iter().map(saved).collect()))
-        .collect())
+        .map(|(name, flags)| (name, flags.into_iter().map(saved).collect_map()))
+        .collect_map())
 }
 
 /// Runs a subcommand of `raftline context`. `matches` is the whole parsed command line, from which the flags to save
@@ -369,7 +370,9 @@ fn id_of(flag: &str) -> String {
 fn flags_from_command_line(matches: &ArgMatches) -> anyhow::Result<SavedFlags> {
     let is_given =
         |flag: &String| matches.value_source(&id_of(flag)) == Some(ValueSource::CommandLine);
-    let with_value = |flag: String| {
+
+    let mut flags = SavedFlags::new();
+    for flag in savable().into_iter().filter(is_given) {
         let written: Vec<_> = matches
             .get_raw(&id_of(&flag))
             .into_iter()
@@ -381,14 +384,10 @@ fn flags_from_command_line(matches: &ArgMatches) -> anyhow::Result<SavedFlags> {
             _ => written.join(","),
         };
 
-        Ok((flag, value))
-    };
+        flags.insert(flag, value);
+    }
 
-    savable()
-        .into_iter()
-        .filter(is_given)
-        .map(with_value)
-        .collect()
+    Ok(flags)
 }
 
 const BROKERS: &str = "brokers";

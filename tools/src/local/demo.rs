@@ -24,6 +24,7 @@ use load::{LineResult, Load, PartitionHistory};
 use raftline_admin::findings::messages;
 use raftline_client::{Client, NewTopic, ProducerConfig};
 use raftline_proto::ids::PartitionIndex;
+use raftline_proto::ordering::CollectOrdered;
 use report::{Narrator, Progress, Report};
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -301,7 +302,7 @@ impl Scenario<'_> {
         let led = (0..PARTITIONS)
             .map(PartitionIndex)
             .filter(|partition| leader_of(*partition) == Some(node));
-        let led: BTreeSet<PartitionIndex> = led.collect();
+        let led: BTreeSet<PartitionIndex> = led.collect_set();
         self.processes.kill(node)?;
 
         let names: Vec<String> = led.iter().map(ToString::to_string).collect();

@@ -13,6 +13,7 @@ use crate::support::output::{self, note, table};
 use crate::support::time::format_time;
 use clap::{Args, Subcommand};
 use raftline_client::{Client, Isolation};
+use raftline_proto::ordering::Order;
 use raftline_redrive::ConsumedRecord;
 use raftline_redrive::letter::{self, Origin};
 use raftline_shard::controller::group_configs::DEAD_LETTER_PREFIX;
@@ -64,7 +65,7 @@ async fn list_topics(common: &GlobalOptions, client: &Client) -> anyhow::Result<
     let progress = progress::read(common, client).await?;
     let mut topics = client.admin().cluster(Vec::new()).await?.topics;
     topics.retain(|topic| topic.name.starts_with(DEAD_LETTER_PREFIX));
-    topics.sort_by(|one, other| one.name.cmp(&other.name));
+    topics.order_by(|one, other| one.name.cmp(&other.name));
 
     let mut rows = Vec::new();
     let mut documents = Vec::new();

@@ -5,6 +5,7 @@ pub use raftline_admin::findings::wording::{brokers, bytes, nodes, printable};
 use crate::support::escape;
 use comfy_table::{CellAlignment, ContentArrangement, Table, presets};
 use serde::Serialize;
+use serde_json::Value;
 use std::io::{self, Write};
 
 /// The format in which results are printed.
@@ -165,6 +166,18 @@ fn wrapped(text: &str, width: usize) -> Vec<String> {
         .lines()
         .map(|line| line.trim().to_owned())
         .collect()
+}
+
+/// Builds a JSON object. Collecting into a `Value` would compile a sort for each type of iterator.
+pub(crate) fn json_object<K: Into<String>, V: Into<Value>>(
+    fields: impl Iterator<Item = (K, V)>,
+) -> Value {
+    let mut object = serde_json::Map::new();
+    for (key, value) in fields {
+        object.insert(key.into(), value.into());
+    }
+
+    Value::Object(object)
 }
 
 /// Formats a count with thousands separators.

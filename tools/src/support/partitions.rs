@@ -5,7 +5,7 @@ use crate::support::output;
 use raftline_client::descriptions::PartitionInfo;
 use raftline_client::{Admin, StartAt, TopicPartition};
 use raftline_proto::ids::{Offset, PartitionIndex};
-use std::collections::BTreeSet;
+use raftline_proto::ordering::CollectOrdered;
 use std::str::FromStr;
 
 /// A partition argument of the form `TOPIC/PARTITION`.
@@ -82,7 +82,7 @@ pub(crate) fn check_destination(
     asked: &[u32],
 ) -> anyhow::Result<()> {
     let aim = destination(partition);
-    let is_there = aim.iter().collect::<BTreeSet<_>>() == asked.iter().collect();
+    let is_there = aim.iter().collect_set() == asked.iter().collect_set();
     require!(
         is_there || is_moving(partition),
         Code::Cancelled,

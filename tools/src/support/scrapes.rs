@@ -2,6 +2,7 @@
 
 use raftline_client::descriptions::ClusterMetadata;
 use raftline_client::{Admin, ErrorCode, NodeId};
+use raftline_proto::ordering::CollectOrdered;
 use regex::Regex;
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -78,7 +79,7 @@ pub(crate) fn intervals<'a>(
         ))
     });
     both.filter(|(_, interval)| interval.increase("process_start_time_seconds", None) == 0.0)
-        .collect()
+        .collect_map()
 }
 
 impl Scrape {

@@ -3,9 +3,10 @@
 //! Short commands end within it. Long-running ones (`produce`, `consume`, `bench`) end once the cluster has been
 //! unreachable for that long.
 
-use crate::support::failure::{Code, fail, failure};
+use crate::support::failure::{Code, failure};
 use crate::support::global_options::GlobalOptions;
 
+use futures_util::FutureExt;
 use raftline_client::{Admin, AdminError, StartAt, TopicPartition};
 use std::future::Future;
 use std::time::Duration;
@@ -20,14 +21,18 @@ pub async fn bounded<T>(
     common: &GlobalOptions,
     command: impl Future<Output = anyhow::Result<T>>,
 ) -> anyhow::Result<T> {
-    match within(common, command).await {
-        Some(result) => result,
-        None => fail!(
-            Code::TimedOut,
-            "the command was not done within --timeout {} s: check `raftline cluster health`, or increase --timeout",
-            common.timeout
-        ),
+    match tokio::time::timeout_at(common.deadline(), command).await {
+        Ok(result) => result,
+        Err(_) => Err(timed_out(common)),
     }
+}
+
+fn timed_out(common: &GlobalOptions) -> anyhow::Error {
+    failure!(
+        Code::TimedOut,
+        "the command was not done within --timeout {} s: check `raftline cluster health`, or increase --timeout",
+        common.timeout
+    )
 }
 
 /// Runs a future until the deadline, and returns `None` if it times out.
@@ -58,12 +63,15 @@ impl Source {
         let partitions = match self {
             Self::Group(group, partitions) => {
                 let admin = admin.clone();
-                asked.spawn(async move {
-                    (
-                        format!("group `{group}`"),
-                        admin.group_members(&group).await.map(drop),
-                    )
-                });
+                asked.spawn(
+                    async move {
+                        (
+                            format!("group `{group}`"),
+                            admin.group_members(&group).await.map(drop),
+                        )
+                    }
+                    .boxed(),
+                );
                 partitions
             }
             Self::Partitions(partitions) | Self::Existing(partitions) => partitions,
@@ -71,10 +79,13 @@ impl Source {
 
         for TopicPartition { topic, partition } in partitions {
             let admin = admin.clone();
-            asked.spawn(async move {
-                let end = admin.offset(&topic, partition, StartAt::End).await;
-                (format!("{topic}/{partition}"), end.map(drop))
-            });
+            asked.spawn(
+                async move {
+                    let end = admin.offset(&topic, partition, StartAt::End).await;
+                    (format!("{topic}/{partition}"), end.map(drop))
+                }
+                .boxed(),
+            );
         }
 
         while let Some(answer) = asked.join_next().await {

@@ -78,7 +78,7 @@ pub(crate) fn topic_configs(
         check_spelling(name)?;
     }
 
-    let convert = |(name, value): (String, String)| {
+    let convert = |(name, value): (String, String)| -> anyhow::Result<(String, String)> {
         let is_plain = value.trim().parse::<i64>().is_ok() || ConfigKey::find(&name).is_none();
         let number = match name.rsplit('.').next() {
             Some("ms") if !is_plain => millis(&value),
@@ -100,7 +100,13 @@ pub(crate) fn topic_configs(
         Ok((name, number.to_string()))
     };
 
-    configs.into_iter().map(convert).collect()
+    let mut converted = BTreeMap::new();
+    for config in configs {
+        let (name, value) = convert(config)?;
+        converted.insert(name, value);
+    }
+
+    Ok(converted)
 }
 
 /// Formats a topic config's value, followed by a readable form if it is a large duration or size.

@@ -20,6 +20,7 @@ use anyhow::ensure;
 use clap::{Args, Subcommand};
 use raftline_client::descriptions::TopicInfo;
 use raftline_client::{ErrorCode, KeyRange, NewTable, NodeId, TableError, TableKind};
+use raftline_proto::ordering::CollectOrdered;
 use serde_json::json;
 use std::collections::BTreeSet;
 
@@ -390,7 +391,7 @@ fn replicas(topic: &TopicInfo) -> (Vec<u32>, Vec<u32>) {
         return (destination(partition), partition.in_sync.clone());
     }
 
-    let all: BTreeSet<u32> = topic.partitions.iter().flat_map(destination).collect();
+    let all: BTreeSet<u32> = topic.partitions.iter().flat_map(destination).collect_set();
     let is_in_sync = |node: &u32| {
         topic
             .partitions

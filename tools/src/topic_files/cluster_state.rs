@@ -7,6 +7,7 @@ use crate::support::snapshot::ensure_formed;
 use raftline_client::descriptions::{ConfigEntry, SchemaText, SubjectSettings};
 use raftline_client::{Admin, ErrorCode, NodeId, SchemaName};
 use raftline_proto::access::{Acl, QuotaEntity, QuotaKind, QuotaRate};
+use raftline_proto::ordering::CollectOrdered;
 use raftline_shard::limits::FEATURE_LEVEL_MAX;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -129,7 +130,7 @@ impl TopicState {
         self.configs
             .iter()
             .map(|config| (config.name.clone(), config.value.clone()))
-            .collect()
+            .collect_map()
     }
 }
 

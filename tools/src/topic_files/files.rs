@@ -6,6 +6,7 @@ use super::node::{Node, json_reader, toml_reader, yaml_reader};
 use crate::support::failure::{Code, require};
 use crate::support::input;
 use anyhow::Context as _;
+use raftline_proto::ordering::Order;
 use std::fs::{self, File};
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
@@ -135,6 +136,6 @@ fn files_in(folder: &Path) -> anyhow::Result<Vec<PathBuf>> {
         folder.display()
     );
 
-    files.sort();
+    files.order();
     Ok(files)
 }

@@ -10,6 +10,7 @@ use anyhow::Context as _;
 use clap::Args;
 use raftline_client::{Admin, ErrorCode, OffsetReset, StartAt, TopicPartition};
 use raftline_proto::ids::{Offset, PartitionIndex};
+use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::time::Timestamp;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -96,7 +97,7 @@ pub(super) async fn reset(
     change.check_group(admin).await?;
 
     let group = &change.group;
-    let mut topics = BTreeSet::from_iter(topic);
+    let mut topics = topic.into_iter().collect_set();
     if all_topics {
         topics.extend(
             admin
@@ -239,11 +240,14 @@ impl OffsetChange {
             let offsets = resets
                 .iter()
                 .map(|reset| (reset.partition.clone(), reset.to))
-                .collect();
+                .collect_map();
             admin.commit_offsets(group, &offsets).await?;
         }
 
-        let topics: BTreeSet<&str> = resets.iter().map(|reset| &*reset.partition.topic).collect();
+        let topics: BTreeSet<&str> = resets
+            .iter()
+            .map(|reset| &*reset.partition.topic)
+            .collect_set();
         let only = topics.first().filter(|_| topics.len() == 1);
         let partitions: Vec<Value> = resets.iter().map(reset_json).collect();
         let document =

@@ -97,10 +97,12 @@ pub(super) async fn apply(
         "nothing to change: give --config NAME=VALUE or --reset NAME"
     );
 
-    let set = configs
-        .into_iter()
-        .map(in_milliseconds)
-        .collect::<anyhow::Result<BTreeMap<_, _>>>()?;
+    let mut set = BTreeMap::new();
+    for config in configs {
+        let (name, value) = in_milliseconds(config)?;
+        set.insert(name, value);
+    }
+
     let altering = async {
         let mut topic = set.get(DEAD_LETTER_TOPIC.name).cloned();
         if topic.is_none() && create_dlq && !reset.iter().any(|name| name == DEAD_LETTER_TOPIC.name)

@@ -7,6 +7,7 @@ use crate::support::clock;
 use crate::support::failure::{Code, fail};
 use crate::support::global_options::GlobalOptions;
 use clap::Args;
+use futures_util::FutureExt;
 use raftline_client::{
     Client, ConsumedRecord, ConsumerConfig, GroupConsumer, GroupConsumerConfig, StartAt,
 };
@@ -136,7 +137,7 @@ pub async fn run(common: &GlobalOptions, args: &ConsumeBenchArgs) -> anyhow::Res
 
     let config = ConsumerConfig::default().prefetch_bytes(args.prefetch_bytes);
     let time = Duration::from_secs_f64(args.duration);
-    let bar = tokio::spawn(show_progress(time, Arc::clone(&reading.records)));
+    let bar = tokio::spawn(show_progress(time, Arc::clone(&reading.records)).boxed());
     let time = if let Some(groups) = args.groups {
         let config = GroupConsumerConfig::default()
             .consumer(config)

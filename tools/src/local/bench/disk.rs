@@ -3,6 +3,7 @@
 use crate::support::clock;
 use crate::support::output::count;
 use anyhow::Context as _;
+use raftline_proto::ordering::Order;
 use serde::Serialize;
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -39,7 +40,7 @@ pub fn measure(folder: &Path) -> anyhow::Result<DiskRate> {
         )
     })?;
 
-    times.sort_unstable();
+    times.order();
     let total: Duration = times.iter().sum();
     let at = |per_cent: usize| {
         let place = (times.len() * per_cent / 100).min(times.len() - 1);

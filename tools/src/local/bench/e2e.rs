@@ -11,6 +11,7 @@ use crate::support::failure::{Code, fail, failure};
 use crate::support::global_options::GlobalOptions;
 use anyhow::Context as _;
 use bytes::{Bytes, BytesMut};
+use futures_util::FutureExt;
 use raftline_client::{Consumer, ConsumerConfig, StartAt};
 use raftline_proto::ids::PartitionIndex;
 use std::sync::Arc;
@@ -59,7 +60,7 @@ pub async fn run(common: &GlobalOptions, args: LoadArgs) -> anyhow::Result<()> {
     let run: u64 = rand::random();
     let (schedule, time) = schedule(&args, rate);
     let arrived = Arc::new(AtomicU64::new(0));
-    let bar = tokio::spawn(show_progress(time, arrived.clone()));
+    let bar = tokio::spawn(show_progress(time, arrived.clone()).boxed());
     let (total, expected) = watch::channel(None);
     let reader = tokio::spawn(read(
         consumer,

@@ -8,6 +8,7 @@ use crate::support::clock;
 use crate::support::global_options::GlobalOptions;
 use crate::support::output::count;
 use anyhow::bail;
+use futures_util::FutureExt;
 use serde_json::{Value, json};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -37,7 +38,7 @@ pub async fn run(common: &GlobalOptions, args: &LoadArgs) -> anyhow::Result<()> 
     let (schedule, time) = schedule(args, args.rate);
     let costs = tokio::spawn(costs::measure(client, schedule));
     let acknowledged = Arc::new(AtomicU64::new(0));
-    let bar = tokio::spawn(show_progress(time, acknowledged.clone()));
+    let bar = tokio::spawn(show_progress(time, acknowledged.clone()).boxed());
 
     let mut tasks = Vec::new();
     for producer in producers {

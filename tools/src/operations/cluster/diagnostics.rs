@@ -8,6 +8,7 @@ use clap::Args;
 use futures_util::future::join_all;
 use raftline_client::descriptions::{ClientConnection, LogLevel};
 use raftline_client::{Admin, AdminError, NodeId};
+use raftline_proto::ordering::Order;
 use serde_json::json;
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -79,7 +80,7 @@ pub(super) async fn clients(common: &GlobalOptions, args: ClientsArgs) -> anyhow
         );
     }
 
-    clients.sort_by_key(|(_, client)| {
+    clients.order_by_key(|(_, client)| {
         Reverse(client.received_bytes.saturating_add(client.sent_bytes))
     });
 

@@ -2,6 +2,7 @@
 
 use crate::support::partitions::{destination, is_moving};
 use raftline_client::descriptions::{ClusterMetadata, PartitionInfo, TopicInfo};
+use raftline_proto::ordering::CollectOrdered;
 use raftline_shard::topic_configs::machines::machine_of;
 use std::collections::BTreeSet;
 
@@ -70,5 +71,5 @@ pub(super) fn machine_hosts(
         .iter()
         .filter(|broker| broker.machines.iter().any(|name| name == machine));
 
-    Some(hosts.map(|broker| broker.node).collect())
+    Some(hosts.map(|broker| broker.node).collect_set())
 }

@@ -11,6 +11,7 @@ use raftline_client::descriptions::{BrokerInfo, ClusterMetadata, PartitionInfo, 
 use raftline_proto::balancer::BalancerSettings;
 use raftline_proto::balancer_api::{self as pb, plan_request};
 use raftline_proto::ids::{NodeId, PartitionIndex, TopicId};
+use raftline_proto::ordering::CollectOrdered;
 use raftline_shard::topic_configs::machines::machine_of;
 use std::collections::BTreeSet;
 
@@ -141,7 +142,7 @@ fn is_usable(response: &pb::PlanResponse, metadata: &ClusterMetadata) -> bool {
         .iter()
         .filter(|forecast| forecast.liveness == "up")
         .map(|forecast| forecast.broker)
-        .collect();
+        .collect_set();
 
     response.moves.len() as u64 == response.moves_total
         && response.moves.iter().all(|step| !step.topic.is_empty())

@@ -16,6 +16,7 @@ use raftline_client::Pinning;
 use raftline_client::descriptions::{BrokerInfo, ClusterMetadata, PartitionInfo, TopicInfo};
 use raftline_client::{Admin, MoveOptions};
 use raftline_proto::ids::{NodeId, PartitionIndex};
+use raftline_proto::ordering::CollectOrdered;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::io::{self, Write as _};
@@ -286,7 +287,7 @@ pub async fn replicate(
 
     // The plan counts an unfinished move as done. A repeated command has to wait for it.
     let mut moves = plan.moves;
-    let planned: BTreeSet<u32> = moves.iter().map(|placed| placed.partition).collect();
+    let planned: BTreeSet<u32> = moves.iter().map(|placed| placed.partition).collect_set();
     moves.extend(
         Assignment::unfinished(&metadata, topic)
             .filter(|placed| !planned.contains(&placed.partition)),

@@ -13,6 +13,7 @@ use raftline_client::descriptions::{
     BrokerInfo, PartitionInfo, PartitionRecovery, ReplicaStatus, TopicInfo,
 };
 use raftline_proto::ids::NodeId;
+use raftline_proto::ordering::Order;
 use raftline_shard::controller::internal_topics::TRANSACTIONS;
 use raftline_shard::limits::SETBACKS_LEVEL;
 use serde_json::{Value, json};
@@ -48,7 +49,7 @@ impl<'s> Survivors<'s> {
             .filter(is_open)
             .collect();
 
-        open.sort_by_key(|(_, replica)| (replica.last_term, replica.last_index));
+        open.order_by_key(|(_, replica)| (replica.last_term, replica.last_index));
         Self(open)
     }
 

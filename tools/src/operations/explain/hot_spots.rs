@@ -3,6 +3,7 @@
 use super::explanation::Explanation;
 use raftline_client::Admin;
 use raftline_proto::balancer_api as pb;
+use raftline_proto::ordering::Order;
 use std::cmp::Reverse;
 use std::time::Duration;
 
@@ -30,7 +31,7 @@ fn merge(mut obstacles: Vec<pb::Obstacle>, partition: Option<u32>, explanation: 
     obstacles.retain(|it| {
         it.code == "hot_partition" && (partition.is_none() || it.partition == partition)
     });
-    obstacles.sort_by_key(|spot| Reverse(spot.traffic));
+    obstacles.order_by_key(|spot| Reverse(spot.traffic));
 
     for spot in obstacles {
         if explanation.cause != "none" {

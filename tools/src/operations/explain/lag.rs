@@ -8,6 +8,7 @@ use crate::support::global_options::GlobalOptions;
 use crate::support::output::count;
 use crate::support::snapshot::take_snapshot;
 use raftline_client::{Admin, AdminError, GroupDescription, GroupPartition, Offset};
+use raftline_proto::ordering::{CollectOrdered, Order};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -185,7 +186,7 @@ async fn discount_markers(common: &GlobalOptions, paces: &mut [PartitionPace<'_>
         .iter()
         .filter(is_close)
         .map(|it| (it.now.partition.clone(), position(it.now)..it.first_end));
-    let ranges: BTreeMap<_, _> = ranges.collect();
+    let ranges: BTreeMap<_, _> = ranges.collect_map();
     if ranges.is_empty() {
         return false;
     }
@@ -224,7 +225,7 @@ fn paces<'a>(before: &GroupDescription, after: &'a GroupDescription) -> Vec<Part
         .partitions
         .iter()
         .map(|it| (&it.partition, it))
-        .collect();
+        .collect_map();
     let paces = after.partitions.iter().map(|now| {
         let then = earlier.get(&now.partition).copied().unwrap_or(now);
         let end = then.end.unwrap_or_default();
@@ -240,7 +241,7 @@ fn paces<'a>(before: &GroupDescription, after: &'a GroupDescription) -> Vec<Part
     });
     let mut paces: Vec<_> = paces.collect();
 
-    paces.sort_by_key(|pace| Reverse(pace.lag));
+    paces.order_by_key(|pace| Reverse(pace.lag));
     paces
 }
 

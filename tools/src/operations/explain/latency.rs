@@ -8,6 +8,7 @@ use crate::support::output::brokers;
 use crate::support::scrapes::{ScrapeInterval, intervals, milliseconds, scrape_all};
 use anyhow::Context as _;
 use raftline_client::Admin;
+use raftline_proto::ordering::Order;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -132,7 +133,7 @@ fn cause(
             .iter()
             .filter_map(|node| Some((time(*node)?, *node)))
             .collect();
-        times.sort_by(|one, other| one.0.total_cmp(&other.0));
+        times.order_by(|one, other| one.0.total_cmp(&other.0));
 
         let decisive = times
             .get(replicas.len() / 2)
@@ -143,7 +144,7 @@ fn cause(
             .filter(|it| it.0 >= decisive / 2.0)
             .map(|it| it.1)
             .collect();
-        slow.sort_unstable();
+        slow.order();
         (decisive, brokers(&slow))
     };
     let (sync, disks) = of_majority(&|node| seen.get(&node)?.mean(SYNC, None));

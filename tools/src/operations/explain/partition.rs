@@ -6,6 +6,7 @@ use crate::support::snapshot::{ClusterSnapshot, replica};
 use raftline_admin::findings::{STALL_ADVICE, unserved};
 use raftline_client::AdminError;
 use raftline_client::descriptions::{NodeStatus, PartitionInfo, ReplicaStatus};
+use raftline_proto::ordering::Order;
 
 struct PartitionView<'a> {
     sight: &'a ClusterSnapshot,
@@ -120,7 +121,7 @@ impl PartitionView<'_> {
 
         let count = self.info.replicas.len();
         let mut nodes = self.info.replicas.clone();
-        nodes.sort_by_key(|node| (Some(*node) != last, *node));
+        nodes.order_by_key(|node| (Some(*node) != last, *node));
 
         if nodes.iter().all(|node| self.problem(*node).is_none()) {
             return format!(

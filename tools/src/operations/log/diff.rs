@@ -14,6 +14,7 @@ use bytes::Bytes;
 use raftline_proto::batch::{BatchView, Record};
 use raftline_proto::entry::{EntryHeader, EntryKind};
 use raftline_proto::ids::{GroupId, Index, Offset};
+use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::payload::decode_membership;
 use raftline_storage::Log;
 use serde_json::json;
@@ -90,13 +91,16 @@ fn compare_entries(
     logs: &[Option<Log<OfflineDisk>>],
     comparison: &mut Comparison,
 ) -> anyhow::Result<()> {
-    let mut held: Vec<(usize, &Log<OfflineDisk>)> = (1..)
+    let held: Vec<(usize, &Log<OfflineDisk>)> = (1..)
         .zip(logs)
         .filter_map(|(copy, log)| Some((copy, log.as_ref()?)))
         .collect();
 
     // The first log is the reference, so sort witnesses last.
-    held.sort_by_cached_key(|(_, log)| is_witness_log(log));
+    let (witnesses, mut held): (Vec<_>, Vec<_>) =
+        held.into_iter().partition(|(_, log)| is_witness_log(log));
+    held.extend(witnesses);
+
     let from = held
         .iter()
         .map(|(_, log)| log.start().0.index.next())
@@ -224,7 +228,7 @@ fn common_records_match(one: &Bytes, other: &Bytes) -> bool {
         .records()
         .map_while(Result::ok)
         .map(|record| (record.offset, record))
-        .collect();
+        .collect_map();
 
     one.header().producer == other.header().producer
         && other.records().all(|record| {
@@ -250,7 +254,7 @@ pub fn compare_all(dirs: &[PathBuf]) -> anyhow::Result<BTreeMap<GroupId, Compari
             find(dir, None)?
                 .into_iter()
                 .map(|place| (place.group, place))
-                .collect(),
+                .collect_map(),
         );
     }
 
@@ -283,7 +287,7 @@ pub fn compare_all(dirs: &[PathBuf]) -> anyhow::Result<BTreeMap<GroupId, Compari
     let groups: BTreeSet<GroupId> = by_dir
         .iter()
         .flat_map(|places| places.keys().copied())
-        .collect();
+        .collect_set();
 
     let mut comparisons = BTreeMap::new();
     for group in groups {

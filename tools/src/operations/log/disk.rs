@@ -1,6 +1,7 @@
 //! A read-only implementation of the storage crate's disk, so that no bug in an offline command can change a file.
 
 use bytes::Bytes;
+use raftline_proto::ordering::Order;
 use raftline_storage::{Disk, DiskFile};
 use std::fs::File;
 use std::io::{self, IoSlice};
@@ -35,7 +36,7 @@ impl Disk for ReadOnlyDisk {
         for entry in std::fs::read_dir(dir)? {
             names.extend(entry?.file_name().into_string().ok());
         }
-        names.sort_unstable();
+        names.order();
         Ok(names)
     }
 

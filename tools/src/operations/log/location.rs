@@ -6,6 +6,7 @@ use anyhow::Context as _;
 use raftline_executor::shard_dirs::{self, check_promised, current_dir, is_staged};
 use raftline_identity::{CopyPolicy, Identity};
 use raftline_proto::ids::{GroupId, Position};
+use raftline_proto::ordering::Order;
 use raftline_storage::segment::{HEAD_BYTES_MAX, SegmentHeader, sequence_of};
 use raftline_storage::{Disk, DiskFile, Log, OpenError, Overlay, StateFile, log_dir};
 use std::collections::BTreeMap;
@@ -70,7 +71,7 @@ pub fn find(path: &Path, wanted: Option<GroupId>) -> anyhow::Result<Vec<LogLocat
         }
     }
 
-    places.sort_unstable_by_key(|place| place.group);
+    places.order_by_key(|place| place.group);
     Ok(places)
 }
 

@@ -4,6 +4,7 @@ use crate::support::output::{self, table};
 use raftline_client::descriptions::{ClusterMetadata, PartitionInfo};
 use raftline_client::{Admin, AdminError, StartAt, TopicPartition};
 use raftline_proto::ids::PartitionIndex;
+use raftline_proto::ordering::Order;
 
 /// Describes a broker's addresses and replicas.
 pub(super) fn broker(cluster: &ClusterMetadata, name: &str) -> String {
@@ -101,7 +102,7 @@ pub(super) async fn group(admin: &Admin, name: &str) -> Result<String, AdminErro
         ));
     }
 
-    rows.sort_by_key(|(lag, _)| std::cmp::Reverse(*lag));
+    rows.order_by_key(|(lag, _)| std::cmp::Reverse(*lag));
     let rows: Vec<_> = rows.into_iter().map(|(_, row)| row).collect();
     Ok(table(&["PARTITION", ">COMMITTED", ">END", ">LAG"], &rows))
 }

@@ -5,6 +5,7 @@ use crate::support::output;
 use crate::support::scrapes::{Scrapes, intervals, milliseconds};
 use TopMeasure::{ByteRate, Bytes, Count, Mean, Rate, Share};
 use raftline_client::descriptions::ClusterMetadata;
+use raftline_proto::ordering::{CollectOrdered, Order};
 use serde_json::{Value, json};
 use std::cmp::Ordering;
 use std::collections::{BTreeSet, HashMap, VecDeque};
@@ -169,7 +170,7 @@ impl TopSnapshot {
             let labels: BTreeSet<&str> = after
                 .values()
                 .flat_map(|it| columns.iter().flat_map(|column| it.labels(column.3)))
-                .collect();
+                .collect_set();
             let row =
                 |label: &str| TopRow::new(unescape(label), measure(columns, None, Some(label)));
             let mut rows: Vec<_> = labels.into_iter().map(row).collect();
@@ -303,7 +304,7 @@ impl TopTable {
             .iter()
             .filter(|row| row.name.to_lowercase().contains(&filter))
             .collect();
-        rows.sort_by(|one, other| {
+        rows.order_by(|one, other| {
             let ascending = match order.column.checked_sub(1) {
                 Some(from) => one.values[from..]
                     .partial_cmp(&other.values[from..])
@@ -358,7 +359,7 @@ impl TopTable {
             .zip(&row.values)
             .map(|(column, value)| (column.1, json!(value)));
 
-        values.chain([("name", json!(name))]).collect()
+        output::json_object(values.chain([("name", json!(name))]))
     }
 }
 

@@ -17,6 +17,7 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::support::signals::StopSignals;
+use raftline_proto::ordering::CollectOrdered;
 use std::time::{Duration, Instant};
 
 /// Prints records until a stop condition or signal. Then commits and leaves the group, so that the next member resumes
@@ -38,13 +39,13 @@ pub(super) async fn run(
         let from_start = all
             .iter()
             .map(|partition| (partition.clone(), StartAt::Start))
-            .collect();
+            .collect_map();
         let end = EndOffsets::find(&admin, &args, &from_start).await?;
         Ok((matched, all, end))
     };
     let (mut matched, all, end) = timeouts::bounded(common, places).await?;
     let mut until = end.map(|end| GroupEnd::new(common, admin.clone(), group, end));
-    let topics: BTreeSet<&str> = all.iter().map(|partition| &*partition.topic).collect();
+    let topics: BTreeSet<&str> = all.iter().map(|partition| &*partition.topic).collect_set();
 
     if args.number == Some(0) {
         return Ok(());

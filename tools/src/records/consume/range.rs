@@ -4,6 +4,7 @@ use super::ConsumeArgs;
 use crate::support::partitions::offset_ranges;
 use raftline_client::{Admin, ConsumeError, ConsumedRecord, Consumer, StartAt, TopicPartition};
 use raftline_proto::ids::Offset;
+use raftline_proto::ordering::CollectOrdered;
 use std::collections::BTreeMap;
 use std::io::{self, Write};
 
@@ -38,14 +39,14 @@ pub(super) async fn starts(
         return Ok(ranges
             .await?
             .map(|(partition, (first, end))| (partition, start(first, end)))
-            .collect());
+            .collect_map());
     }
 
     let StartAt::Offset(asked) = args.from else {
         return Ok(partitions
             .iter()
             .map(|partition| (partition.clone(), args.from))
-            .collect());
+            .collect_map());
     };
 
     let (inside, outside): (Vec<_>, Vec<_>) = ranges
@@ -86,7 +87,7 @@ pub(super) async fn starts(
     }
 
     let nearest = |(partition, (first, end))| (partition, StartAt::Offset(asked.clamp(first, end)));
-    Ok(inside.into_iter().chain(outside).map(nearest).collect())
+    Ok(inside.into_iter().chain(outside).map(nearest).collect_map())
 }
 
 /// The offsets at which `raftline consume` stops, for the partitions that have not reached them yet.

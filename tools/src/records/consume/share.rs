@@ -15,6 +15,7 @@ use raftline_client::{
     AcknowledgeError, Admin, Client, Confirmation, ErrorCode, QueueConsumer, QueueConsumerConfig,
     QueueDelivery, TopicPartition,
 };
+use raftline_proto::ordering::CollectOrdered;
 use std::collections::BTreeSet;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -73,7 +74,7 @@ pub(super) async fn run(
         let topics: BTreeSet<&str> = partitions
             .iter()
             .map(|partition| &*partition.topic)
-            .collect();
+            .collect_set();
         let mut config = QueueConsumerConfig::default();
         let number = args.number.and_then(|number| usize::try_from(number).ok());
         config.in_flight_max = config.in_flight_max.min(number.unwrap_or(usize::MAX));
@@ -226,7 +227,7 @@ async fn wait_until_drained(admin: &Admin, group: &str, partitions: &[TopicParti
             .partitions
             .iter()
             .filter(|found| found.backlog == Some(0));
-        let drained: BTreeSet<_> = drained.map(|found| &found.partition).collect();
+        let drained: BTreeSet<_> = drained.map(|found| &found.partition).collect_set();
         if partitions
             .iter()
             .all(|partition| drained.contains(partition))

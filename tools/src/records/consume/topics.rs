@@ -4,9 +4,11 @@
 use crate::support::failure::{Code, fail, require};
 use crate::topics::topic::names::TopicPatterns;
 use clap::Args;
+use futures_util::FutureExt;
 use raftline_client::descriptions::ClusterMetadata;
 use raftline_client::{Admin, Consumer, StartAt, TopicPartition};
 use raftline_proto::ids::PartitionIndex;
+use raftline_proto::ordering::CollectOrdered;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
 use std::sync::Arc;
@@ -88,20 +90,23 @@ impl TopicsArgs {
         let this = self.clone();
         let admin = admin.clone();
         let (sender, changes) = mpsc::channel(1);
-        tokio::spawn(async move {
-            while tokio::time::timeout(REFRESH_INTERVAL, sender.closed())
-                .await
-                .is_err()
-            {
-                // Ignore errors: the consumer detects cluster problems itself.
-                if let Ok(found) = this.lookup(&admin).await
-                    && found.topic_ids != known.topic_ids
+        tokio::spawn(
+            async move {
+                while tokio::time::timeout(REFRESH_INTERVAL, sender.closed())
+                    .await
+                    .is_err()
                 {
-                    known = found.clone();
-                    drop(sender.send(found).await);
+                    // Ignore errors: the consumer detects cluster problems itself.
+                    if let Ok(found) = this.lookup(&admin).await
+                        && found.topic_ids != known.topic_ids
+                    {
+                        known = found.clone();
+                        drop(sender.send(found).await);
+                    }
                 }
             }
-        });
+            .boxed(),
+        );
 
         changes
     }
@@ -135,7 +140,7 @@ impl Matched {
             self.topic_ids
                 .keys()
                 .map(|partition| &*partition.topic)
-                .collect(),
+                .collect_set(),
         )
     }
 

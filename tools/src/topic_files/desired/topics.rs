@@ -4,6 +4,7 @@ use super::Desired;
 use crate::support::units;
 use crate::topic_files::limits::CONFIG_NAME_BYTES_MAX;
 use crate::topic_files::node::{Content, Node, Place, check_not_octal, insert_new};
+use raftline_proto::ordering::CollectOrdered;
 use raftline_shard::controller::internal_topics::is_internal;
 use raftline_shard::controller::topic_names::check_topic_name;
 use raftline_shard::topic_configs::{ConfigKey, ConfigKind, check_config, check_config_name};
@@ -75,7 +76,7 @@ pub(in crate::topic_files) fn normal_value(name: &str, value: &str) -> String {
         }
         Some(ConfigKind::Double) => value.parse::<f64>().ok().map(|it| it.to_string()),
         Some(ConfigKind::List) => {
-            let mut items: BTreeSet<&str> = value.split(',').map(str::trim).collect();
+            let mut items: BTreeSet<&str> = value.split(',').map(str::trim).collect_set();
             items.remove("");
             Some(Vec::from_iter(items).join(","))
         }

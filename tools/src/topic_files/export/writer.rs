@@ -1,6 +1,7 @@
 //! Writes an export in each format. A JSON string is also a YAML string and a TOML string, so every text is quoted as
 //! in JSON, and no other tool takes a name such as `no` for a boolean.
 
+use crate::support::output::json_object;
 use serde_json::Value;
 
 /// The keys and values of one topic, ACL, quota or schema, in the order in which to print them.
@@ -62,12 +63,13 @@ pub(super) fn toml(sections: &[Section]) -> String {
 }
 
 pub(super) fn json(sections: &[Section]) -> Value {
-    let object = |entry: &Entry| -> Value { entry.iter().cloned().collect() };
+    let object = |entry: &Entry| -> Value { json_object(entry.iter().cloned()) };
 
-    sections
+    let fields = sections
         .iter()
-        .map(|(name, entries)| (*name, entries.iter().map(object).collect::<Value>()))
-        .collect()
+        .map(|(name, entries)| (*name, entries.iter().map(object).collect::<Value>()));
+
+    json_object(fields)
 }
 
 /// Formats a value on one line, with `separator` between each key and its value.

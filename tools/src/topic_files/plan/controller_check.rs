@@ -4,6 +4,7 @@
 use crate::topic_files::cluster_state::{ClusterState, TopicState};
 use raftline_proto::ids::{GroupId, Incarnation, NodeId, TopicId};
 use raftline_proto::metadata::{BrokerRecord, PartitionRecord};
+use raftline_proto::ordering::CollectOrdered;
 use raftline_shard::config::TopicDefaults;
 use raftline_shard::controller::plan::plan;
 use raftline_shard::controller::situation::{Quorum, Situation};
@@ -19,10 +20,15 @@ pub(super) fn check(
     name: &str,
     command: &ControllerCommand,
 ) -> Result<(), ControllerError> {
-    let alive: BTreeSet<NodeId> = (1..=cluster.brokers).map(NodeId).collect();
+    let alive: BTreeSet<NodeId> = (1..=cluster.brokers).map(NodeId).collect_set();
     let mut image = MetadataImage {
         feature_level: cluster.feature_level,
-        brokers: Arc::new(alive.iter().map(|node| (*node, broker(*node))).collect()),
+        brokers: Arc::new(
+            alive
+                .iter()
+                .map(|node| (*node, broker(*node)))
+                .collect_map(),
+        ),
         ..MetadataImage::default()
     };
 

@@ -5,6 +5,7 @@ use crate::topic_files::cluster_state::{ClusterState, SubjectState};
 use crate::topic_files::desired::{Desired, Schema, referenced_subject};
 use anyhow::{anyhow, bail};
 use raftline_client::descriptions::{SchemaReference, SchemaText, SubjectChange};
+use raftline_proto::ordering::CollectOrdered;
 use raftline_schemas::{
     Language, ParsedSchema, Reference, Validation, canonical_form, parse_with, stored_text,
 };
@@ -29,7 +30,7 @@ impl Plan {
             changed: BTreeSet::new(),
         };
 
-        let mut waiting: BTreeSet<&String> = desired.schemas.keys().collect();
+        let mut waiting: BTreeSet<&String> = desired.schemas.keys().collect_set();
         while let Some(&first) = waiting.first() {
             let is_ready = |subject: &&String| {
                 desired.schemas[*subject]
@@ -220,7 +221,7 @@ impl Registry {
             let references = schema.references.iter();
             references
                 .map(|it| (it.name.clone(), referenced_subject(subject, it), it.version))
-                .collect()
+                .collect_set()
         };
         let has_same_references = targets(stored) == targets(wanted);
         if has_same_references && stored.text == stored_text(language, &wanted.text) {

@@ -8,6 +8,7 @@ use crate::topic_files::desired::{Topic, normal_value};
 use crate::topic_files::node::Place;
 use raftline_client::NewTopic;
 use raftline_proto::ids::TopicId;
+use raftline_proto::ordering::CollectOrdered;
 use raftline_shard::topic_configs::machines::machine_of;
 use raftline_shard::topic_configs::tables::is_table;
 use raftline_shard::topic_configs::{Settings, capped};
@@ -141,7 +142,7 @@ impl Plan {
             configs: configs
                 .iter()
                 .map(|(config, value)| (config.clone(), Some(value.clone())))
-                .collect(),
+                .collect_map(),
         };
         check(name, topic, cluster, &command)?;
         self.warn_of_caps(name, &configs, existing.replicas);

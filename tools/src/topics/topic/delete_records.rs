@@ -9,13 +9,14 @@ use anyhow::Context as _;
 use clap::Args;
 use raftline_client::{Admin, StartAt, TopicPartition};
 use raftline_proto::ids::{Offset, PartitionIndex};
+use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::time::Timestamp;
 use raftline_shard::controller::internal_topics::is_internal;
 use raftline_shard::topic_configs::machines::machine_of;
 use raftline_shard::topic_configs::tables::is_table;
 use serde::Deserialize;
 use serde_json::json;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use tokio::time::Instant;
 
@@ -155,7 +156,7 @@ async fn from_flags(
     Ok(indexes
         .into_iter()
         .map(|index| (TopicPartition::new(topic, PartitionIndex(index)), before))
-        .collect())
+        .collect_map())
 }
 
 fn read_file(file: &Path) -> anyhow::Result<BTreeMap<TopicPartition, StartAt>> {
@@ -210,7 +211,7 @@ async fn plan(
     for topic in partitions
         .iter()
         .map(|partition| &*partition.topic)
-        .collect::<BTreeSet<_>>()
+        .collect_set()
     {
         let described = admin.describe_topic(topic).await?;
         let count = described.topic.map_or(0, |topic| topic.partitions.len());
@@ -235,7 +236,7 @@ async fn plan(
         let configs = described.configs.iter();
         let configs = configs
             .map(|config| (config.name.clone(), config.value.clone()))
-            .collect();
+            .collect_map();
         require!(
             !is_table(&configs),
             Code::InvalidState,

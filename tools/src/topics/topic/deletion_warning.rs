@@ -5,6 +5,7 @@ use crate::support::output::count;
 use crate::support::partitions::offset_ranges;
 use raftline_client::{Admin, PartitionIndex, StartAt, Timestamp, TopicPartition};
 use raftline_proto::limits::FUTURE_MS_MAX;
+use raftline_proto::ordering::CollectOrdered;
 use raftline_shard::topic_configs::Settings;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -33,7 +34,7 @@ pub(super) async fn warnings(
         .configs
         .iter()
         .map(|it| (it.name.clone(), it.value.clone()))
-        .collect();
+        .collect_map();
     let before = Settings::of(&configs);
 
     for config in described.configs {

@@ -5,6 +5,7 @@ use futures_util::{StreamExt as _, stream};
 use raftline_client::descriptions::{ClusterMetadata, TopicInfo};
 use raftline_client::{Admin, NodeId, StartAt};
 use raftline_proto::ids::PartitionIndex;
+use raftline_proto::ordering::CollectOrdered;
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -38,7 +39,7 @@ impl TopicUsage {
         let leader_of: HashMap<u64, u32> = partitions()
             .filter_map(|(_, it)| Some((it.group, it.leader_node?)))
             .collect();
-        let leaders: BTreeSet<u32> = leader_of.values().copied().collect();
+        let leaders: BTreeSet<u32> = leader_of.values().copied().collect_set();
         let statuses = stream::iter(leaders)
             .map(|node| async move { (node, admin.node_status(NodeId(node)).await) });
         let statuses: Vec<_> = statuses

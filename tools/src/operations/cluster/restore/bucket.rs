@@ -21,6 +21,7 @@ use raftline_bucket::BucketLocation;
 use raftline_executor::restore::{Backup, Restore};
 use raftline_proto::ids::{ClusterId, NodeId};
 use raftline_proto::limits::VOTERS_MAX;
+use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::time::Timestamp;
 use raftline_shard::image::MetadataImage;
 use report::{Repairs, Report};
@@ -143,7 +144,7 @@ fn backup_advice(old: &MetadataImage) -> String {
 
 impl BucketArgs {
     fn node_ids(&self) -> anyhow::Result<BTreeSet<NodeId>> {
-        let nodes: BTreeSet<NodeId> = self.nodes.iter().copied().map(NodeId).collect();
+        let nodes: BTreeSet<NodeId> = self.nodes.iter().copied().map(NodeId).collect_set();
         require!(
             nodes.len() == self.nodes.len(),
             Code::InvalidArgument,

@@ -4,6 +4,7 @@ use super::file::FrameWriter;
 use crate::support::failure::{Code, failure};
 use crate::tables::table::selection::key_text;
 use anyhow::ensure;
+use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::resp::request::{COMMAND_BYTES_MAX, encode_command};
 use raftline_tables::redis::dump::{GroupDump, KeyDump, StreamDump, StreamId, ValueDump};
 use raftline_tables::redis::limits::STRING_BYTES_MAX;
@@ -75,7 +76,7 @@ impl KeyWriter<'_, '_> {
     /// Writes a stream. Only an existing entry can become pending, so a deleted one gets a temporary placeholder.
     fn stream(&mut self, stream: &StreamDump) -> anyhow::Result<()> {
         let pending = stream.groups.iter().flat_map(|group| &group.pending);
-        let mut ids: BTreeSet<StreamId> = pending.map(|delivery| delivery.id).collect();
+        let mut ids: BTreeSet<StreamId> = pending.map(|delivery| delivery.id).collect_set();
         ids.extend(stream.entries.keys().copied());
         if ids.is_empty() {
             self.command("XGROUP CREATE", &[], "placeholder 0 MKSTREAM")?;

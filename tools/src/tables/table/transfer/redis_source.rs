@@ -10,6 +10,7 @@ use crate::support::output::{self, printable};
 use crate::tables::table::selection::key_text;
 use anyhow::{Context as _, bail, ensure};
 use raftline_client::RedisReply;
+use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::resp::request::encode_command;
 use raftline_proto::table_file::Contents;
 use raftline_tables::redis::dump::{KeyDump, Strings};
@@ -29,7 +30,7 @@ pub(super) async fn save(
 ) -> anyhow::Result<()> {
     let mut frames = FrameWriter::new(file, Contents::Redis)?;
     let owners = slot_owners(address, login, patience).await?;
-    let primaries: BTreeSet<&String> = owners.values().collect();
+    let primaries: BTreeSet<&String> = owners.values().collect_set();
 
     for primary in primaries {
         let mut connection = Connection::open(primary, login, patience).await?;
@@ -208,12 +209,13 @@ async fn read_info(connection: &mut Connection) -> anyhow::Result<BTreeMap<Strin
     let fields = info.lines().filter_map(|line| line.split_once(':'));
     Ok(fields
         .map(|(name, value)| (name.to_owned(), value.to_owned()))
-        .collect())
+        .collect_map())
 }
 
 /// Returns database 0, and the others that have keys.
 fn databases(info: &BTreeMap<String, String>) -> anyhow::Result<BTreeSet<u8>> {
-    let mut numbers = BTreeSet::from([0]);
+    let mut numbers = BTreeSet::new();
+    numbers.insert(0);
     for (name, counters) in info {
         let Some(Ok(number)) = name.strip_prefix("db").map(str::parse::<u32>) else {
             continue;
@@ -245,16 +247,20 @@ async fn slot_owners(
 ) -> anyhow::Result<BTreeMap<i64, String>> {
     let mut connection = Connection::open(address, login, patience).await?;
     let info = read_info(&mut connection).await?;
+    let mut owners = BTreeMap::new();
     if info.get("cluster_enabled").is_none_or(|flag| flag == "0") {
-        return Ok(BTreeMap::from([(0, address.to_owned())]));
+        owners.insert(0, address.to_owned());
+        return Ok(owners);
     }
 
     let ranges = connection.ask(&["CLUSTER", "SLOTS"]).await?;
     let ranges = array(&ranges).context(MALFORMED)?;
-    ranges
-        .iter()
-        .map(|range| slot_owner(range, address).context(MALFORMED))
-        .collect()
+    for range in ranges {
+        let (first, owner) = slot_owner(range, address).context(MALFORMED)?;
+        owners.insert(first, owner);
+    }
+
+    Ok(owners)
 }
 
 fn slot_owner(range: &RedisReply, asked: &str) -> Option<(i64, String)> {

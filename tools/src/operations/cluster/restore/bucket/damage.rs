@@ -1,6 +1,7 @@
 //! Collects the records that a restore cannot read. They never stop it: the intact rest may be all that is left.
 
 use raftline_proto::ids::{GroupId, Offset};
+use raftline_proto::ordering::Order;
 use raftline_tiering::inventory::Loss;
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -36,7 +37,7 @@ impl Damage {
             offsets: loss.offsets.clone(),
             loss,
         }));
-        ranges.sort_by_key(|range| range.offsets.start);
+        ranges.order_by_key(|range| range.offsets.start);
 
         let mut merged: Vec<LostRange> = Vec::new();
         for range in ranges {

@@ -10,6 +10,7 @@ use crate::operations::cluster::restore::{
 use crate::support::output;
 use crate::support::time::format_time;
 use raftline_executor::restore::{Restore, RestoredPartition};
+use raftline_proto::ordering::Order;
 use raftline_shard::controller::internal_topics::TRANSACTIONS;
 use raftline_shard::topic_configs::Cleanup;
 use serde_json::{Value, json};
@@ -235,7 +236,7 @@ impl Report<'_> {
             .filter_map(|topic| Some((topic.name.as_str(), topic.left_out.as_deref()?)))
             .collect();
 
-        left_out.sort_unstable();
+        left_out.order();
         left_out
     }
 
