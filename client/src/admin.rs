@@ -35,6 +35,7 @@ use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use raftline_proto::api;
 use raftline_proto::ids::{NodeId, Offset, PartitionIndex};
+use raftline_proto::ordering::Order;
 use raftline_proto::time::Timestamp;
 use std::any::Any;
 use std::future::Future;
@@ -395,34 +396,34 @@ impl Admin {
 
     /// Sends a request, and retries until it succeeds, fails with a non-retriable error, or reaches the request
     /// timeout.
-    async fn request<R, F>(
+    fn request<R, F>(
         &self,
         question: &str,
         whom: Recipient<'_>,
         call: impl Fn(Stub) -> F + Sync,
-    ) -> Result<R, AdminError>
+    ) -> impl Future<Output = Result<R, AdminError>>
     where
         R: Reply,
         F: Future<Output = Result<tonic::Response<R>, tonic::Status>> + Send,
     {
         self.request_within(self.cluster.config.request_timeout, question, whom, call)
-            .await
     }
 
     /// Sends a request, and retries until it succeeds, fails with a non-retriable error, or `waited` has elapsed.
-    async fn request_within<R, F>(
+    fn request_within<R, F>(
         &self,
         waited: Duration,
         question: &str,
         whom: Recipient<'_>,
         call: impl Fn(Stub) -> F + Sync,
-    ) -> Result<R, AdminError>
+    ) -> impl Future<Output = Result<R, AdminError>>
     where
         R: Reply,
         F: Future<Output = Result<tonic::Response<R>, tonic::Status>> + Send,
     {
-        self.request_on_session(waited, question, whom, |session| call(broker_stub(session)))
-            .await
+        self.request_on_session(waited, question, whom, move |session| {
+            call(broker_stub(session))
+        })
     }
 
     /// Sends a request to any gRPC service, as [`Admin::request_within`] does.
@@ -638,7 +639,7 @@ impl Admin {
             Recipient::Controller | Recipient::AnyBroker | Recipient::Coordinator(_) => known
                 .or_else(|| {
                     let mut candidates = self.cluster.candidates(None);
-                    candidates.sort_by_key(|address| Some(address.as_str()) == silent);
+                    candidates.order_by_key(|address| Some(address.as_str()) == silent);
                     candidates.into_iter().next()
                 })?,
         };

@@ -10,6 +10,7 @@ use crate::wire::Convert;
 use parking_lot::RwLock;
 use raftline_proto::api;
 use raftline_proto::ids::{NodeId, Term};
+use raftline_proto::ordering::{CollectOrdered, Order};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -225,7 +226,7 @@ fn merge(old: &View, reply: api::MetadataReply) -> View {
         .map(|broker| broker.grpc_address.clone());
 
     // A broker that sees at least half of the cluster as down is probably partitioned itself.
-    let down = Some(down.collect::<BTreeSet<_>>())
+    let down = Some(down.collect_set())
         .filter(|down| down.len() * 2 < count)
         .unwrap_or_default();
 
@@ -236,7 +237,7 @@ fn merge(old: &View, reply: api::MetadataReply) -> View {
             .brokers
             .into_iter()
             .map(|broker| (NodeId(broker.node), broker.grpc_address))
-            .collect(),
+            .collect_map(),
         controller: reply.coordinator_node.map(NodeId),
         ..View::default()
     };
@@ -256,7 +257,7 @@ fn merge(old: &View, reply: api::MetadataReply) -> View {
             .get(&topic.name)
             .filter(|known| known.id == topic.id);
         let mut partitions = topic.partitions;
-        partitions.sort_unstable_by_key(|partition| partition.partition);
+        partitions.order_by_key(|partition| partition.partition);
 
         let partitions = partitions.into_iter().enumerate().map(|(index, heard)| {
             let heard = PartitionView {

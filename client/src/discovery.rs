@@ -7,8 +7,10 @@ use crate::cluster::{Cluster, NO_TOPIC};
 use crate::connection::Purpose;
 use crate::error::{Attempt, Attempts};
 use crate::limits::{METADATA_ATTEMPT_TIMEOUT, METADATA_HEDGE_DELAY, SILENCE_MAX};
+use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use raftline_proto::api;
+use raftline_proto::ordering::{CollectOrdered, Order};
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::sync::Arc;
@@ -33,7 +35,7 @@ impl Cluster {
                     auto_create: false,
                     consistency: 0,
                 };
-                asked.spawn(async move { cluster.fetch_from(&address, request).await });
+                asked.spawn(async move { cluster.fetch_from(&address, request).await }.boxed());
             }
 
             let complete = async {
@@ -152,7 +154,7 @@ impl Cluster {
         }
 
         let view = self.view();
-        all.sort_by_key(|address| view.down.contains(address));
+        all.order_by_key(|address| view.down.contains(address));
         all
     }
 }
@@ -173,7 +175,7 @@ where
     loop {
         if let Some(address) = candidates.next() {
             let answer = ask(address.clone());
-            asked.spawn(async move { (answer.await, address) });
+            asked.spawn(async move { (answer.await, address) }.boxed());
         } else if asked.is_empty() {
             return Err(attempts);
         }
@@ -206,7 +208,7 @@ fn brokers_to_query(reply: &api::MetadataReply) -> Vec<String> {
     let leaderless = partitions.filter(|partition| partition.leader_node.is_none());
     let nodes: BTreeSet<u32> = leaderless
         .flat_map(|partition| partition.replicas.iter().copied())
-        .collect();
+        .collect_set();
     let knowing = |broker: &&api::BrokerInfo| {
         let may_know = nodes.contains(&broker.node) || reply.coordinator_node.is_none();
         may_know && broker.node != reply.answering_node

@@ -24,10 +24,12 @@ use crate::hooks::RebalanceKind;
 use crate::limits::{HOLD_PAUSE, MEMBER_COMMANDS_MAX};
 use crate::record::{ConsumedRecord, TopicPartition};
 use crate::start_at::StartAt;
+use futures_util::FutureExt as _;
 use futures_util::{Stream, stream};
 use membership::{MemberCommand, Membership, MembershipUpdate};
 use pending_rebalance::PendingRebalance;
 use raftline_proto::ids::{Offset, PartitionIndex};
+use raftline_proto::ordering::CollectOrdered;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -101,7 +103,7 @@ impl GroupConsumer {
             consumer: client.consumer(config.consumer.clone()).into_member(),
             updates: told,
             commands,
-            membership: tokio::spawn(membership.run()),
+            membership: tokio::spawn(membership.run().boxed()),
             round: 0,
             has_joined: false,
             reading: BTreeSet::new(),
@@ -343,7 +345,7 @@ impl GroupConsumer {
 
     fn restart(&mut self, topic: &str, partition: PartitionIndex, start: StartAt) {
         let replaced = TopicPartition::new(topic, partition);
-        self.forget(&BTreeSet::from([replaced.clone()]));
+        self.forget(&std::iter::once(replaced.clone()).collect_set());
         self.committing = None;
         self.consumer.assign(topic, partition, start);
         self.reading.insert(replaced);
@@ -444,7 +446,8 @@ impl GroupConsumer {
                 self.report_owned(round).await
             }
             MembershipUpdate::Assigned { round, partitions } if round != self.round => {
-                let revoked: BTreeSet<_> = self.reading.difference(&partitions).cloned().collect();
+                let revoked: BTreeSet<_> =
+                    self.reading.difference(&partitions).cloned().collect_set();
                 if !revoked.is_empty() {
                     self.start_rebalance(RebalanceKind::Revoking, revoked);
                     return Ok(());
@@ -452,7 +455,7 @@ impl GroupConsumer {
 
                 // Release the revoked partitions before the slow lookup of the new offsets.
                 self.report_owned(self.round).await;
-                let added = partitions.difference(&self.reading).cloned().collect();
+                let added = partitions.difference(&self.reading).cloned().collect_set();
                 self.start_reading(added).await?;
                 self.has_joined = true;
                 self.report_owned(round).await;
@@ -557,7 +560,7 @@ impl GroupConsumer {
         }
         self.committed.extend(known.clone());
 
-        let starts: Positions = new.into_iter().zip(starts).collect();
+        let starts: Positions = new.into_iter().zip(starts).collect_map();
         self.read.extend(starts.clone());
         for (partition, offset) in known.into_iter().chain(starts) {
             self.consumer.assign(
@@ -568,7 +571,7 @@ impl GroupConsumer {
             self.reading.insert(partition);
         }
 
-        self.start_rebalance(RebalanceKind::Assigned, added.into_iter().collect());
+        self.start_rebalance(RebalanceKind::Assigned, added.into_iter().collect_set());
         Ok(())
     }
 
@@ -676,7 +679,7 @@ impl GroupConsumer {
         let raft_groups = offsets
             .keys()
             .filter_map(|it| Some((it.clone(), self.consumer.raft_group(it)?)))
-            .collect();
+            .collect_map();
 
         (
             MemberCommand::Commit {
@@ -704,7 +707,7 @@ impl GroupConsumer {
 
         processed
             .filter(|(partition, next)| self.committed.get(partition) != Some(next))
-            .collect()
+            .collect_map()
     }
 }
 

@@ -13,6 +13,7 @@ pub use error::{AcknowledgeError, QueueError};
 use crate::client::Client;
 use crate::cluster::Cluster;
 use crate::error::AdminError;
+use futures_util::FutureExt as _;
 use futures_util::Stream;
 use membership::ShareMember;
 use parking_lot::Mutex;
@@ -130,7 +131,7 @@ impl Client {
         Ok(QueueConsumer {
             shared,
             open,
-            membership: tokio::spawn(membership.run(closed)),
+            membership: tokio::spawn(membership.run(closed).boxed()),
         })
     }
 }

@@ -7,6 +7,8 @@ use crate::wire::Convert;
 use raftline_proto::access::{Acl, Operation, QuotaRate, Resource};
 use raftline_proto::api;
 #[cfg(feature = "security")]
+use raftline_proto::ordering::CollectOrdered;
+#[cfg(feature = "security")]
 use raftline_security::{Secret, random_bytes, scram};
 use std::net::IpAddr;
 
@@ -51,7 +53,7 @@ impl Admin {
 
         let request = &api::SetUserRequest {
             name: user.to_owned(),
-            credentials: credentials.collect(),
+            credentials: credentials.collect_map(),
         };
 
         self.request(

@@ -6,7 +6,9 @@ use crate::descriptions::{ClusterMetadata, PartitionInfo};
 use crate::error::AdminError;
 use crate::limits::OVERVIEW_TIMEOUT;
 use crate::wire::Convert;
+use futures_util::FutureExt as _;
 use raftline_proto::api::MetadataRequest;
+use raftline_proto::ordering::CollectOrdered;
 use std::collections::{BTreeMap, BTreeSet};
 use tokio::task::JoinSet;
 
@@ -32,7 +34,7 @@ impl Admin {
                 auto_create: false,
                 consistency: 0,
             };
-            asked.spawn(async move { cluster.fetch_from(&address, request).await });
+            asked.spawn(async move { cluster.fetch_from(&address, request).await }.boxed());
         }
 
         let mut answers = vec![first];
@@ -72,7 +74,7 @@ fn merge_responses(answers: Vec<ClusterMetadata>) -> ClusterMetadata {
         .iter()
         .filter(|broker| broker.alive)
         .map(|broker| broker.node)
-        .collect();
+        .collect_set();
 
     let own_terms: BTreeMap<(u32, u64), u64> = answers
         .iter()
@@ -88,7 +90,7 @@ fn merge_responses(answers: Vec<ClusterMetadata>) -> ClusterMetadata {
                 .iter()
                 .map(move |told| ((node, told.group), told.term))
         })
-        .collect();
+        .collect_map();
 
     // Decides whether to trust a leader that another broker reported. A leader that responded without claiming the
     // partition is trusted only if the report has a later term. A leader that did not respond must be up.

@@ -11,6 +11,7 @@ use super::{
     WatchEvent,
 };
 use bytes::Bytes;
+use futures_util::FutureExt as _;
 use raftline_proto::etcdserverpb::RangeRequest;
 use raftline_proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use std::time::Duration;
@@ -143,7 +144,8 @@ impl Table {
 
         tokio::spawn(
             self.clone()
-                .end_lease_on_delete(key.clone(), token, lease.expiry.clone()),
+                .end_lease_on_delete(key.clone(), token, lease.expiry.clone())
+                .boxed(),
         );
 
         Ok(Lock {

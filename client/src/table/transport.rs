@@ -8,8 +8,10 @@ use crate::connection::{Purpose, describe_status};
 use crate::error::{ErrorCode, Refusal};
 use crate::limits::{TABLE_RESPONSE_BYTES_MAX, TABLE_RETRY_TIME_MIN};
 use crate::session::Session;
+use futures_util::future::BoxFuture;
 use raftline_proto::etcdserverpb::kv_client::KvClient;
 use raftline_proto::{ERROR_DETAIL_HEADER, TABLE_HEADER};
+use std::any::Any;
 use std::error::Error;
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -34,15 +36,31 @@ pub(super) enum CallFailure {
     MaybeExecuted(String),
 }
 
+/// A request whose message types are erased.
+struct RetriedRequest<'a> {
+    action: &'static str,
+    resend: Resend,
+    /// Puts the message into the given request, and sends it.
+    attempt: &'a (dyn Fn(Session, Request<()>) -> AttemptFuture<'a> + Sync),
+}
+
+type AttemptFuture<'a> = BoxFuture<'a, Result<AnyReply, Status>>;
+type AnyReply = Box<dyn Any + Send>;
+
 impl Table {
     /// Sends a request, and retries it as `resend` allows until the client's request timeout expires.
-    pub(super) async fn request<Q: Clone, R, F: Future<Output = Result<Response<R>, Status>>>(
+    pub(super) async fn request<Q, R, F>(
         &self,
         action: &'static str,
         resend: Resend,
         message: Q,
-        call: impl Fn(Session, Request<Q>) -> F,
-    ) -> Result<R, TableError> {
+        call: impl Fn(Session, Request<Q>) -> F + Sync,
+    ) -> Result<R, TableError>
+    where
+        Q: Clone + Sync,
+        R: Send + 'static,
+        F: Future<Output = Result<Response<R>, Status>> + Send,
+    {
         self.request_within(
             self.cluster.config.request_timeout,
             action,
@@ -54,79 +72,107 @@ impl Table {
     }
 
     /// Sends a request, and retries it as `resend` allows until `waited` has elapsed.
-    pub(super) async fn request_within<
-        Q: Clone,
-        R,
-        F: Future<Output = Result<Response<R>, Status>>,
-    >(
+    pub(super) async fn request_within<Q, R, F>(
         &self,
         waited: Duration,
         action: &'static str,
         resend: Resend,
         message: Q,
-        call: impl Fn(Session, Request<Q>) -> F,
-    ) -> Result<R, TableError> {
-        let deadline = clock::monotonic() + waited;
-        let mut backoff = Backoff::new(&self.cluster.config);
-        let mut last_failure = "no broker answered".to_owned();
-        while let Ok(address) = timeout_at(deadline, self.address()).await
-            && let Some(left) = time_left(deadline)
-        {
-            let mut request = self.addressed(message.clone())?;
-            request.set_timeout(left);
-            let failure = match self
-                .cluster
-                .connections
-                .session(Purpose::Requests, &address)
-            {
-                Ok(session) => tokio::select! {
-                    biased;
-                    result = Box::pin(call(session, request)) => match result {
-                        Ok(reply) => return Ok(reply.into_inner()),
-                        Err(status) => classify(&self.name, &status),
-                    },
-                    // A write that cannot be resent keeps waiting, because only this broker can report its outcome.
-                    () = self.cluster.wait_until_unresponsive(&address), if resend == Resend::Always => {
-                        CallFailure::MaybeExecuted("the broker does not respond".to_owned())
-                    }
-                    () = tokio::time::sleep_until(deadline) => CallFailure::MaybeExecuted("no answer within the request timeout".to_owned()),
-                },
-                Err(error) => CallFailure::NotExecuted(error.to_string()),
-            };
+        call: impl Fn(Session, Request<Q>) -> F + Sync,
+    ) -> Result<R, TableError>
+    where
+        Q: Clone + Sync,
+        R: Send + 'static,
+        F: Future<Output = Result<Response<R>, Status>> + Send,
+    {
+        let attempt = |session: Session, request: Request<()>| -> AttemptFuture<'_> {
+            let response = call(session, request.map(|()| message.clone()));
+            Box::pin(async move {
+                let reply = response.await?.into_inner();
+                Ok(Box::new(reply) as AnyReply)
+            })
+        };
 
-            let (cause, may_resend) = match failure {
-                CallFailure::Final(error) => return Err(error),
-                CallFailure::NotExecuted(cause) => (cause, true),
-                CallFailure::MaybeExecuted(cause) => (cause, resend == Resend::Always),
-            };
-            tracing::debug!(table = &*self.name, address, cause, "failed to {action}");
-            self.route.note_failure(&address);
-            last_failure = format!("{address}: {cause}");
-
-            if !may_resend {
-                return Err(TableError::OutcomeUnknown {
-                    table: self.name.to_string(),
-                    action,
-                    last_failure,
-                });
-            }
-
-            let next_attempt = clock::monotonic() + backoff.next_delay();
-            // A write that the deadline cuts off has an unknown outcome, whereas so far it has certainly failed.
-            if resend == Resend::IfNotExecuted
-                && next_attempt + TABLE_RETRY_TIME_MIN.min(waited / 8) > deadline
-            {
-                break;
-            }
-
-            tokio::time::sleep_until(deadline.min(next_attempt)).await;
-        }
-
-        Err(TableError::TimedOut {
-            table: self.name.to_string(),
+        let request = RetriedRequest {
             action,
-            waited,
-            last_failure,
+            resend,
+            attempt: &attempt,
+        };
+        let reply = self.retry(waited, request).await?;
+
+        Ok(*reply.downcast().expect("the attempt returns this type"))
+    }
+
+    /// Repeats a request's attempts. The loop is not generic, so that it is compiled once for all requests.
+    fn retry<'a>(
+        &'a self,
+        waited: Duration,
+        retried: RetriedRequest<'a>,
+    ) -> BoxFuture<'a, Result<AnyReply, TableError>> {
+        Box::pin(async move {
+            let (action, resend) = (retried.action, retried.resend);
+            let deadline = clock::monotonic() + waited;
+            let mut backoff = Backoff::new(&self.cluster.config);
+            let mut last_failure = "no broker answered".to_owned();
+            while let Ok(address) = timeout_at(deadline, self.address()).await
+                && let Some(left) = time_left(deadline)
+            {
+                let mut request = self.addressed(())?;
+                request.set_timeout(left);
+                let failure = match self
+                    .cluster
+                    .connections
+                    .session(Purpose::Requests, &address)
+                {
+                    Ok(session) => tokio::select! {
+                        biased;
+                        result = (retried.attempt)(session, request) => match result {
+                            Ok(reply) => return Ok(reply),
+                            Err(status) => classify(&self.name, &status),
+                        },
+                        // A write that cannot be resent keeps waiting, because only this broker can report its outcome.
+                        () = self.cluster.wait_until_unresponsive(&address), if resend == Resend::Always => {
+                            CallFailure::MaybeExecuted("the broker does not respond".to_owned())
+                        }
+                        () = tokio::time::sleep_until(deadline) => CallFailure::MaybeExecuted("no answer within the request timeout".to_owned()),
+                    },
+                    Err(error) => CallFailure::NotExecuted(error.to_string()),
+                };
+
+                let (cause, may_resend) = match failure {
+                    CallFailure::Final(error) => return Err(error),
+                    CallFailure::NotExecuted(cause) => (cause, true),
+                    CallFailure::MaybeExecuted(cause) => (cause, resend == Resend::Always),
+                };
+                tracing::debug!(table = &*self.name, address, cause, "failed to {action}");
+                self.route.note_failure(&address);
+                last_failure = format!("{address}: {cause}");
+
+                if !may_resend {
+                    return Err(TableError::OutcomeUnknown {
+                        table: self.name.to_string(),
+                        action,
+                        last_failure,
+                    });
+                }
+
+                let next_attempt = clock::monotonic() + backoff.next_delay();
+                // A write that the deadline cuts off has an unknown outcome, whereas so far it has certainly failed.
+                if resend == Resend::IfNotExecuted
+                    && next_attempt + TABLE_RETRY_TIME_MIN.min(waited / 8) > deadline
+                {
+                    break;
+                }
+
+                tokio::time::sleep_until(deadline.min(next_attempt)).await;
+            }
+
+            Err(TableError::TimedOut {
+                table: self.name.to_string(),
+                action,
+                waited,
+                last_failure,
+            })
         })
     }
 

@@ -10,7 +10,7 @@ use crate::limits::{
 };
 use crate::messages::handshake::ApiVersions;
 use crate::messages::partitions::{GetMetadata, ListOffsets, OffsetForLeaderEpoch};
-use crate::messages::{Request, outcomes, single};
+use crate::messages::{Call, Request, TypedCall, outcomes, single};
 use crate::types::{
     EpochEnd, EpochQuery, FetchRequest, FetchedPartition, OffsetKind, Outcomes, TopicPartition,
 };
@@ -18,6 +18,7 @@ use crate::wire::{Budget, Header, Result};
 use bytes::Bytes;
 use raftline_kafka::api::Api;
 use raftline_proto::ids::Offset;
+use raftline_proto::ordering::{CollectOrdered, Order};
 use raftline_security::tls::{self, Duplex};
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -79,7 +80,7 @@ impl Connection {
     ) -> Result<Outcomes<TopicPartition, Offset>> {
         let budget = Budget::new(CALL_BYTES_MAX);
         let mut sorted = partitions.to_vec();
-        sorted.sort_unstable();
+        sorted.order();
         sorted.dedup();
 
         let answers = self.call(&ListOffsets(kind), &sorted, &budget).await?;
@@ -93,7 +94,7 @@ impl Connection {
     ) -> Result<Outcomes<TopicPartition, Option<EpochEnd>>> {
         let budget = Budget::new(CALL_BYTES_MAX);
         let mut sorted = queries.to_vec();
-        sorted.sort_unstable_by(|left, right| left.partition.cmp(&right.partition));
+        sorted.order_by(|left, right| left.partition.cmp(&right.partition));
 
         let answers = self.call(&OffsetForLeaderEpoch, &sorted, &budget).await?;
         Ok(outcomes(
@@ -176,7 +177,7 @@ impl Connection {
                 address: address.to_owned(),
                 settings: Arc::clone(settings),
                 stream,
-                versions: BTreeMap::from([(Api::ApiVersions, ApiVersions::VERSIONS)]),
+                versions: std::iter::once((Api::ApiVersions, ApiVersions::VERSIONS)).collect_map(),
                 correlation_id: 0,
                 renewal: None,
                 state: State::Idle,
@@ -189,14 +190,21 @@ impl Connection {
         within(CONNECT_TIMEOUT, address, opening).await
     }
 
-    pub(crate) async fn call<R: Request>(
+    async fn call<R: Request>(
         &mut self,
         request: &R,
         items: &[R::Item],
         budget: &Budget,
     ) -> Result<Vec<R::Answer>> {
+        let mut call = TypedCall::new(request, items);
+        self.perform(&mut call, budget).await?;
+        Ok(call.answers)
+    }
+
+    /// Reconnects if necessary, and leaves the answers in `call`.
+    pub(crate) async fn perform(&mut self, call: &mut dyn Call, budget: &Budget) -> Result<()> {
         self.renew().await?;
-        Box::pin(self.exchange(request, items, budget)).await
+        Box::pin(self.transfer(call, budget)).await
     }
 
     pub(crate) const fn is_idle(&self) -> bool {
@@ -216,7 +224,7 @@ impl Connection {
         self.versions = versions
             .into_iter()
             .filter_map(|(key, range)| Some((Api::from_key(key)?, range)))
-            .collect();
+            .collect_map();
 
         let settings = Arc::clone(&self.settings);
         if let Some(login) = &settings.credentials.login {
@@ -250,19 +258,26 @@ impl Connection {
         Ok(())
     }
 
-    /// Sends all frames of a request without waiting for responses, so that any number of items takes one round trip.
     async fn exchange<R: Request>(
         &mut self,
         request: &R,
         items: &[R::Item],
         budget: &Budget,
     ) -> Result<Vec<R::Answer>> {
-        let version = self.version(R::API, R::NAME, R::VERSIONS)?;
+        let mut call = TypedCall::new(request, items);
+        self.transfer(&mut call, budget).await?;
+        Ok(call.answers)
+    }
+
+    /// Sends all frames of a request without waiting for responses, so that any number of items takes one round trip.
+    async fn transfer(&mut self, call: &mut dyn Call, budget: &Budget) -> Result<()> {
+        let (api, name, versions) = call.kind();
+        let version = self.version(api, name, versions)?;
         let mut frames = Vec::new();
         let mut expected = Vec::new();
-        for chunk in items.chunks(R::items_max(version)) {
-            let header = self.header(R::API, version);
-            frames.extend_from_slice(&header.encode(|output| request.encode(chunk, output)));
+        for chunk in call.start(version) {
+            let header = self.header(api, version);
+            frames.extend_from_slice(&header.encode(|output| call.encode(chunk.clone(), output)));
             expected.push((header, chunk));
         }
 
@@ -270,24 +285,23 @@ impl Connection {
         let address = &self.address;
         let (mut reader, mut writer) = tokio::io::split(&mut self.stream);
         let reading = async {
-            let mut answers = Vec::new();
             for (header, chunk) in expected {
                 let size = read_size(&mut reader, address, FRAME_BYTES_MAX).await?;
                 budget.charge(size)?;
 
                 let frame = read_body(&mut reader, address, size).await?;
-                answers.extend(header.decode(&frame, budget, |input| R::decode(chunk, input))?);
+                header.decode(&frame, budget, |input| call.decode(chunk, input))?;
                 budget.refund(size);
             }
-            Ok(answers)
+            Ok(())
         };
 
         // A broker stops reading while its responses are not read, so writing everything first could deadlock.
         let both = futures_util::future::try_join(write(&mut writer, address, &frames), reading);
-        let ((), answers) = within(REQUEST_TIMEOUT, address, both).await?;
+        within(REQUEST_TIMEOUT, address, both).await?;
 
         self.state = State::Idle;
-        Ok(answers)
+        Ok(())
     }
 
     /// Returns the highest version that both sides support.

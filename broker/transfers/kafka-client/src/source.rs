@@ -24,6 +24,7 @@ use crate::wire::{Budget, Result};
 use pool::Pool;
 use raftline_proto::access::Operation;
 use raftline_proto::ids::Offset;
+use raftline_proto::ordering::Order;
 use raftline_proto::time::Timestamp;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -187,7 +188,7 @@ impl Source {
         let mut groups = routes::ask_all(&self.pool, &ListGroups).await?;
 
         // Two brokers may list a group whose coordinator is moving. The listing with members wins.
-        groups.sort_unstable_by(|left, right| {
+        groups.order_by(|left, right| {
             left.name
                 .cmp(&right.name)
                 .then(right.has_members().cmp(&left.has_members()))

@@ -16,6 +16,7 @@ use raftline_coordinators::consumer_groups::types::ListGroups;
 use raftline_kafka_client::{ClientError, CommittedOffset, ConfigSource, GroupListing, Stability};
 use raftline_proto::access::ScramMechanism;
 use raftline_proto::link_api::{CheckLinkRequest, CheckLinkResponse, SourceTopic};
+use raftline_proto::ordering::{CollectOrdered, Order};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -57,7 +58,7 @@ pub(crate) async fn check_topics(
     problems: &mut Problems,
 ) -> Result<Vec<SourceTopic>, Problem> {
     let mut found = topics::discover(job, problems).await?;
-    found.sort_by(|one, other| one.name.cmp(&other.name));
+    found.order_by(|one, other| one.name.cmp(&other.name));
     if found.is_empty() {
         problems.add(warning(
             "no_topics",
@@ -161,7 +162,7 @@ async fn check_groups(
         }
     }
 
-    let selected: BTreeSet<&str> = topics.iter().map(|topic| topic.name.as_str()).collect();
+    let selected: BTreeSet<&str> = topics.iter().map(|topic| topic.name.as_str()).collect_set();
     let bytes_max = job.context.broker.groups.config().offset_metadata_bytes_max;
     for chunk in listings.chunks(NAMES_AT_ONCE) {
         for (name, offsets) in groups::source_offsets(job, chunk, Stability::Any).await {

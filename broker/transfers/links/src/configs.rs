@@ -3,6 +3,7 @@
 use crate::problems::{Problem, Problems, Severity, error, problem, warning};
 use raftline_kafka_client::{ConfigEntry, ConfigSource};
 use raftline_proto::limits::BATCH_BYTES_MAX;
+use raftline_proto::ordering::CollectOrdered;
 use raftline_shard::topic_configs::Settings;
 use raftline_shard::topic_configs::links::copied_configs;
 use std::collections::BTreeMap;
@@ -103,7 +104,7 @@ fn values_of(entries: &[ConfigEntry]) -> BTreeMap<String, String> {
     entries
         .iter()
         .filter_map(|entry| Some((entry.name.clone(), entry.value.clone()?)))
-        .collect()
+        .collect_map()
 }
 
 /// Record batches came with Kafka 0.11.

@@ -21,6 +21,7 @@ use raftline_kafka_client::Stability;
 use raftline_machines::links::offsets::{Barrier, Verdict};
 use raftline_proto::ids::GroupId;
 use raftline_proto::links::{CopyPhase, LinkPhase, LinkRecord};
+use raftline_proto::ordering::CollectOrdered;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tokio::task::{AbortHandle, JoinSet};
@@ -355,7 +356,7 @@ impl Worker {
                 .iter()
                 .flat_map(|topic| &topic.partitions)
                 .map(|partition| partition.group)
-                .collect();
+                .collect_set();
             if !barrier
                 .watermarks
                 .keys()
@@ -424,7 +425,7 @@ impl Worker {
             .values()
             .flatten()
             .map(|problem| problem.code.clone())
-            .collect();
+            .collect_set();
         for problem in &list {
             if problem.severity == Severity::Error && known.insert(problem.code.clone()) {
                 tracing::warn!(
@@ -438,7 +439,7 @@ impl Worker {
         }
 
         parts.insert(part, list);
-        let all: BTreeSet<Problem> = parts.values().flatten().cloned().collect();
+        let all: BTreeSet<Problem> = parts.values().flatten().cloned().collect_set();
         self.context
             .links
             .reports

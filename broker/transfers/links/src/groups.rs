@@ -21,6 +21,7 @@ use raftline_kafka_client::{
 use raftline_machines::links::offsets::Barrier;
 use raftline_proto::ids::{GroupId, Offset};
 use raftline_proto::links::CopyPhase;
+use raftline_proto::ordering::CollectOrdered;
 use raftline_shard::image::TopicImage;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -148,7 +149,7 @@ pub(crate) async fn source_ends(
     Ok(copies
         .zip(&partitions)
         .map(|(copy, partition)| (copy.group, ends.remove(partition).and_then(Result::ok)))
-        .collect())
+        .collect_map())
 }
 
 impl OffsetSnapshot {
@@ -248,7 +249,7 @@ impl OffsetSnapshot {
             .iter()
             .flat_map(|group| &group.changes)
             .filter_map(|change| Some((change.raft_group, Candidate::of(change, statuses)?)))
-            .collect()
+            .collect_map()
     }
 }
 
@@ -392,7 +393,7 @@ fn per_group<T>(
         names
             .into_iter()
             .map(|name| (name, Err(cause.clone())))
-            .collect()
+            .collect_map()
     })
 }
 

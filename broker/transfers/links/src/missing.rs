@@ -14,6 +14,7 @@ use crate::topics;
 use raftline_admin::links::report::BrokerLinks;
 use raftline_proto::ids::GroupId;
 use raftline_proto::links::LinkRecord;
+use raftline_proto::ordering::CollectOrdered;
 use raftline_services::inquiry::Inquiry;
 use std::collections::BTreeSet;
 
@@ -28,7 +29,7 @@ pub(crate) async fn warn_of_known(
         && let Ok(selection) = Selection::of(link).await
     {
         let copies = topics::of_link(scope.image, link);
-        let copied: BTreeSet<&str> = copies.iter().map(|topic| topic.name.as_str()).collect();
+        let copied: BTreeSet<&str> = copies.iter().map(|topic| topic.name.as_str()).collect_set();
 
         for name in names::absent_topics(&selection, &copied) {
             let message = "the link names this topic, but has no copy of it";

@@ -12,6 +12,7 @@ use raftline_kafka_client::Source;
 use raftline_proto::ids::Offset;
 use raftline_proto::link_api as api;
 use raftline_proto::links::{Cutover, LinkRecord};
+use raftline_proto::ordering::CollectOrdered;
 use raftline_shard::controller::feature_levels::upgrade_hint;
 use raftline_shard::image::{MetadataImage, TopicImage};
 use raftline_shard::limits::{LINK_COMMAND_TOPICS_MAX, LINKS_LEVEL};
@@ -246,7 +247,7 @@ fn resumption(
     let state = topic.link.as_deref()?;
 
     // A leader may not have used an earlier acceptance yet.
-    let mut gaps: BTreeMap<u32, Offset> = state.accepted_gaps.iter().copied().collect();
+    let mut gaps: BTreeMap<u32, Offset> = state.accepted_gaps.iter().copied().collect_map();
     let mut is_needed = false;
     for (partition, status) in statuses.of_topic(topic) {
         is_needed |= status.is_none_or(|status| status.state != CopyState::Copying);

@@ -12,6 +12,7 @@ use crate::{access, final_schemas, topics};
 use raftline_admin::links::status::PartitionStatus;
 use raftline_kafka_client::{GroupListing, OffsetKind, Stability};
 use raftline_proto::ids::Offset;
+use raftline_proto::ordering::Order;
 use raftline_shard::image::{MetadataImage, TopicImage};
 use std::sync::Arc;
 
@@ -123,7 +124,7 @@ async fn copy_topics(
                 .binary_search_by(|local| local.name.cmp(&topic.name))
                 .is_ok()
     });
-    found.sort_by(|one, other| one.name.cmp(&other.name));
+    found.order_by(|one, other| one.name.cmp(&other.name));
     for topic in &found {
         if topics::is_incomplete(scope.image, topic) {
             problems.add(error(

@@ -10,11 +10,12 @@ use raftline_kafka_client::{ClientError, ConfigEntry, TopicMetadata, TopicPartit
 use raftline_proto::access::Operation;
 use raftline_proto::ids::TopicId;
 use raftline_proto::links::{CopyPhase, LinkRecord};
+use raftline_proto::ordering::{CollectOrdered, Order};
 use raftline_services::cluster::Reason;
 use raftline_shard::image::{MetadataImage, TopicImage};
 use raftline_shard::topic_configs::links::outdated_configs;
 use raftline_shard::types::{ControllerCommand, LinkAction};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Returns the source's topics that the link copies or should copy, and reports conflicts.
@@ -153,7 +154,7 @@ pub(crate) fn of_link(image: &MetadataImage, link: &LinkRecord) -> Vec<Arc<Topic
         .filter(|topic| belongs(topic, link))
         .cloned()
         .collect();
-    topics.sort_by(|one, other| one.name.cmp(&other.name));
+    topics.order_by(|one, other| one.name.cmp(&other.name));
     topics
 }
 
@@ -168,7 +169,7 @@ pub(crate) fn named(
     }
 
     let mut topics = Vec::new();
-    for name in names.iter().collect::<BTreeSet<_>>() {
+    for name in names.iter().collect_set() {
         let Some(topic) = image
             .topics
             .named(name)

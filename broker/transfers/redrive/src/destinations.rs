@@ -87,7 +87,8 @@ impl Route {
         acls: &[Acl],
     ) -> Result<Trust, C::Error> {
         // `EVERYBODY` stands for the users whom no ACL names. A denial on the source can single out one of the writers.
-        let mut clients = BTreeSet::from([(EVERYBODY, None)]);
+        let mut clients = BTreeSet::new();
+        clients.insert((EVERYBODY, None));
         for acl in acls {
             let topic = match acl.permission {
                 Permission::Allow => dead_letter_topic,

@@ -11,6 +11,7 @@
 
 use crate::records::{ConsumedRecord, Record, TopicPartition};
 use raftline_proto::ids::{Offset, PartitionIndex};
+use raftline_proto::ordering::CollectOrdered;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
@@ -74,7 +75,7 @@ impl RedriveProgress {
             .range(prefix.clone()..)
             .map_while(|(key, time)| Some((key.strip_prefix(prefix.as_str())?, *time)))
             .filter_map(|(offset, time)| Some((Offset(offset.parse().ok()?), time)))
-            .collect();
+            .collect_map();
 
         LetterPartition {
             partition,

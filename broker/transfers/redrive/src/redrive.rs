@@ -7,6 +7,7 @@ use crate::letter::{self, Origin};
 use crate::progress::LetterPartition;
 use crate::records::{ConsumedRecord, Record, TopicPartition};
 use raftline_proto::ids::{Offset, PartitionIndex, TopicId};
+use raftline_proto::ordering::Order;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::hash::RandomState;
 use std::ops::Range;
@@ -418,7 +419,7 @@ impl<C: Cluster> Redrive<C> {
 
         let mut originals = HashMap::new();
         for (partition, mut offsets) in wanted {
-            offsets.sort_unstable();
+            offsets.order();
 
             for range in covering_ranges(&offsets) {
                 let mut reader = self.cluster.reader(&partition, range);
@@ -439,7 +440,8 @@ impl<C: Cluster> Redrive<C> {
 
     /// Looks up the ids after the originals are read, so that a topic recreated during the read is noticed too.
     async fn look_up_topic_ids(&mut self) -> Result<(), C::Error> {
-        let mut topics = BTreeSet::from([Arc::<str>::from(self.options.topic.as_str())]);
+        let mut topics = BTreeSet::new();
+        topics.insert(Arc::<str>::from(self.options.topic.as_str()));
         for partition in self.sources.keys() {
             topics.insert(Arc::clone(&partition.topic));
         }

@@ -1,5 +1,6 @@
 //! The syntax of Java's properties files.
 
+use raftline_proto::ordering::CollectOrdered;
 use raftline_security::text::{self, TextError};
 use std::collections::BTreeMap;
 
@@ -36,7 +37,7 @@ impl Properties {
 
     pub(super) fn of<'a>(entries: impl Iterator<Item = (&'a str, &'a str)>) -> Self {
         let owned = entries.map(|(key, value)| (key.to_owned(), value.to_owned()));
-        Self(owned.collect())
+        Self(owned.collect_map())
     }
 
     /// Returns a value that is not empty.

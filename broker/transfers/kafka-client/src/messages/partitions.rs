@@ -12,6 +12,7 @@ use raftline_kafka::api::Api;
 use raftline_kafka::error::ErrorCode;
 use raftline_kafka::uuid::Uuid;
 use raftline_proto::ids::{Offset, TopicId};
+use raftline_proto::ordering::Order;
 use raftline_proto::time::Timestamp;
 use std::ops::RangeInclusive;
 
@@ -299,7 +300,7 @@ fn topic(input: &mut Decoder<'_>) -> Result<TopicMetadata> {
     };
 
     // A broker that is still receiving a new topic's metadata may know only some of the partitions.
-    partitions.sort_unstable_by_key(|partition| partition.index);
+    partitions.order_by_key(|partition| partition.index);
     let has_hole = partitions
         .iter()
         .zip(0..)

@@ -4,7 +4,7 @@ use crate::connection::{Connection, Settings};
 use crate::error::ClientError;
 use crate::limits::{BROKERS_AT_ONCE, CALL_BYTES_MAX, CONNECT_STAGGER, IDLE_CONNECTIONS_MAX};
 use crate::messages::partitions::GetMetadata;
-use crate::messages::{Request, single};
+use crate::messages::{Call, Request, TypedCall, single};
 use crate::types::Metadata;
 use crate::wire::{Budget, Result};
 use futures_util::StreamExt;
@@ -61,17 +61,23 @@ impl Pool {
             return Ok(Vec::new());
         }
 
+        let mut call = TypedCall::new(request, items);
+        self.call_any(&mut call).await?;
+        Ok(call.answers)
+    }
+
+    async fn call_any(&self, call: &mut dyn Call) -> Result<()> {
         let budget = Budget::new(CALL_BYTES_MAX);
         let idle = self.idle.lock().pop_front();
         if let Some(connection) = idle {
-            match self.call(connection, request, items, &budget).await {
+            match self.call(connection, call, &budget).await {
                 Err(ClientError::Unreachable { .. } | ClientError::Timeout { .. }) => {}
                 outcome => return outcome,
             }
         }
 
         let connection = self.open_any().await?;
-        self.call(connection, request, items, &budget).await
+        self.call(connection, call, &budget).await
     }
 
     pub(super) async fn ask<R: Request>(
@@ -81,8 +87,19 @@ impl Pool {
         items: &[R::Item],
         budget: &Budget,
     ) -> Result<Vec<R::Answer>> {
+        let mut call = TypedCall::new(request, items);
+        self.call_at(address, &mut call, budget).await?;
+        Ok(call.answers)
+    }
+
+    pub(super) async fn call_at(
+        &self,
+        address: &str,
+        call: &mut dyn Call,
+        budget: &Budget,
+    ) -> Result<()> {
         if let Some(connection) = self.take(address) {
-            match self.call(connection, request, items, budget).await {
+            match self.call(connection, call, budget).await {
                 // Brokers close idle connections.
                 Err(ClientError::Unreachable { .. }) => {}
                 outcome => return outcome,
@@ -90,7 +107,7 @@ impl Pool {
         }
 
         let connection = Connection::open(address, &self.settings).await?;
-        self.call(connection, request, items, budget).await
+        self.call(connection, call, budget).await
     }
 
     fn take(&self, address: &str) -> Option<Connection> {
@@ -101,14 +118,13 @@ impl Pool {
         idle.remove(position)
     }
 
-    async fn call<R: Request>(
+    async fn call(
         &self,
         mut connection: Connection,
-        request: &R,
-        items: &[R::Item],
+        call: &mut dyn Call,
         budget: &Budget,
-    ) -> Result<Vec<R::Answer>> {
-        let outcome = connection.call(request, items, budget).await;
+    ) -> Result<()> {
+        let outcome = connection.perform(call, budget).await;
 
         let mut idle = self.idle.lock();
         if let Err(ClientError::Unreachable { .. } | ClientError::Timeout { .. }) = outcome {

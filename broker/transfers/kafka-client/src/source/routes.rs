@@ -4,11 +4,12 @@ use super::pool::Pool;
 use crate::error::ClientError;
 use crate::limits::{ATTEMPTS_MAX, BROKERS_AT_ONCE, BROKERS_MAX, CALL_BYTES_MAX, RETRY_PAUSE};
 use crate::messages::groups::FindCoordinator;
-use crate::messages::{Request, outcomes};
+use crate::messages::{Request, TypedCall, outcomes};
 use crate::types::{Outcomes, TopicPartition};
 use crate::wire::{Budget, Result};
 use futures_util::future::{BoxFuture, join_all};
 use raftline_kafka::error::ErrorCode;
+use raftline_proto::ordering::CollectOrdered;
 use std::collections::BTreeMap;
 
 /// A partition or a group's name, which one broker is responsible for.
@@ -35,7 +36,7 @@ where
     let mut pending: BTreeMap<K, R::Item> = items
         .iter()
         .map(|item| (key(item).clone(), item.clone()))
-        .collect();
+        .collect_map();
     let mut results = Outcomes::new();
 
     for attempt in 0..ATTEMPTS_MAX {
@@ -106,10 +107,19 @@ async fn ask_each<R: Request>(
     let mut responses = Vec::new();
     for wave in shares.chunks(BROKERS_AT_ONCE) {
         let mut calls = Vec::new();
-        for (address, items) in wave {
-            calls.push(pool.ask(address, request, items, budget));
+        for (_, items) in wave {
+            calls.push(TypedCall::new(request, items.as_slice()));
         }
-        responses.extend(join_all(calls).await);
+
+        let mut running = Vec::new();
+        for (index, call) in calls.iter_mut().enumerate() {
+            running.push(pool.call_at(&wave[index].0, call, budget));
+        }
+        let results = join_all(running).await;
+
+        for (result, call) in results.into_iter().zip(calls) {
+            responses.push(result.map(|()| call.answers));
+        }
     }
 
     responses
@@ -150,7 +160,7 @@ impl Owned for TopicPartition {
                 .topics
                 .iter()
                 .map(|topic| (topic.name.as_str(), topic))
-                .collect();
+                .collect_map();
 
             let leader = |partition: &Self| -> Result<String> {
                 let topic = topics
@@ -172,7 +182,7 @@ impl Owned for TopicPartition {
             Ok(partitions
                 .iter()
                 .map(|partition| (partition.clone(), leader(partition)))
-                .collect())
+                .collect_map())
         })
     }
 }

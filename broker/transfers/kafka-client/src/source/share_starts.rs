@@ -8,6 +8,7 @@ use crate::messages::groups::{DescribeShareGroupOffsets, ShareStart};
 use crate::types::{OffsetKind, Outcomes, TopicPartition};
 use crate::wire::Result;
 use raftline_proto::ids::Offset;
+use raftline_proto::ordering::CollectOrdered;
 use std::collections::BTreeSet;
 
 impl Source {
@@ -23,7 +24,7 @@ impl Source {
             .flatten()
             .filter(|start| start.is_drained)
             .map(|start| start.partition.clone())
-            .collect();
+            .collect_set();
 
         let mut ends = Outcomes::new();
         if !drained.is_empty() {
@@ -48,7 +49,7 @@ impl Source {
                     starts.map(|starts| starts.into_iter().map(resumed).collect()),
                 )
             })
-            .collect())
+            .collect_map())
     }
 
     async fn share_starts(&self, groups: &[String]) -> Result<Outcomes<String, Vec<ShareStart>>> {

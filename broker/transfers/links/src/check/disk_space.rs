@@ -6,6 +6,7 @@ use crate::settings::Job;
 use raftline_kafka_client::{ClientError, ErrorCode, OffsetKind, TopicPartition};
 use raftline_proto::ids::Offset;
 use raftline_proto::link_api::SourceTopic;
+use raftline_proto::ordering::CollectOrdered;
 use raftline_services::inquiry::Inquiry;
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -38,7 +39,7 @@ pub(super) async fn check(
     // Just after a start, the metadata may lack some brokers, and others may not answer yet.
     let image = broker.view.image();
     let expected = image.brokers_expected(&broker.identity.members());
-    let mut nodes: BTreeSet<_> = image.brokers.keys().copied().collect();
+    let mut nodes: BTreeSet<_> = image.brokers.keys().copied().collect_set();
     nodes.insert(broker.identity.node());
 
     let answers = broker
@@ -61,7 +62,7 @@ async fn topic_sizes(
     topics: &[SourceTopic],
     problems: &mut Problems,
 ) -> Result<BTreeMap<Arc<str>, u64>, ClientError> {
-    let names: BTreeSet<&str> = topics.iter().map(|topic| topic.name.as_str()).collect();
+    let names: BTreeSet<&str> = topics.iter().map(|topic| topic.name.as_str()).collect_set();
     let mut local_sizes = job.source.partition_sizes().await?;
 
     // Kafka before 3.2 denies the request by returning no partitions.

@@ -10,6 +10,7 @@ use crate::statuses::Statuses;
 use raftline_admin::links::status::CopyState;
 use raftline_kafka_client::{EpochEnd, EpochQuery, TopicMetadata, TopicPartition};
 use raftline_proto::ids::{GroupId, Offset};
+use raftline_proto::ordering::CollectOrdered;
 use raftline_shard::image::TopicImage;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -101,7 +102,7 @@ pub(super) async fn confirm(
         .topics
         .iter()
         .map(|topic| (topic.name.as_str(), topic))
-        .collect();
+        .collect_map();
     for (group, candidate) in candidates {
         let name = candidate.topic.name.as_str();
         let end = ends.remove(&candidate.partition).and_then(Result::ok);

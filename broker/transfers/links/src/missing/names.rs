@@ -7,6 +7,7 @@ use crate::problems::{Problem, Problems, Severity, problem, warning};
 use crate::settings::{Job, Selection, is_reserved};
 use crate::{groups, topics};
 use raftline_kafka_client::{ErrorCode, Stability, TopicMetadata};
+use raftline_proto::ordering::CollectOrdered;
 use std::collections::BTreeSet;
 
 /// Reports with `severity` the named topics that the source does not show. Warns of patterns that match nothing.
@@ -88,7 +89,7 @@ pub(crate) async fn check_groups(
     }
 
     let listed = groups::list(job).await?;
-    let existing: BTreeSet<&str> = listed.iter().map(|group| group.name.as_str()).collect();
+    let existing: BTreeSet<&str> = listed.iter().map(|group| group.name.as_str()).collect_set();
     warn_of_unmatched(patterns, &existing, "group", problems);
 
     let mut absent = absent_names(patterns, &existing);
@@ -184,7 +185,7 @@ fn absent_names(patterns: &[Pattern], existing: &BTreeSet<&str>) -> Vec<String> 
     let absent: BTreeSet<String> = patterns
         .iter()
         .flat_map(|pattern| pattern.absent_names(existing))
-        .collect();
+        .collect_set();
 
     absent.into_iter().collect()
 }

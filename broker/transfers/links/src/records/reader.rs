@@ -14,6 +14,7 @@ use raftline_kafka_client::{
 };
 use raftline_proto::ids::{Offset, TopicId};
 use raftline_proto::links::LinkRecord;
+use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::time::Monotonic;
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU64;
@@ -93,7 +94,7 @@ impl SourceReader {
         *self.topics.lock() = partitions
             .iter()
             .map(|partition| Arc::clone(&partition.topic))
-            .collect();
+            .collect_set();
 
         let share = |rate: u64| {
             rate.saturating_mul(partitions.len() as u64)
@@ -204,7 +205,7 @@ impl SourceReader {
             .topics
             .into_iter()
             .map(|topic| (topic.name.clone(), topic))
-            .collect())
+            .collect_map())
     }
 
     async fn read_configs(&self, topic: &str) -> Result<Vec<ConfigEntry>, ClientError> {

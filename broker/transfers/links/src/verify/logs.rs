@@ -122,7 +122,9 @@ impl<'a> Logs<'a> {
         start: CopyStart,
         now: Timestamp,
     ) -> Result<Option<Offset>, LinkError> {
-        let starts = BTreeMap::from([(self.partition.clone(), start)]);
+        let mut starts = BTreeMap::new();
+        starts.insert(self.partition.clone(), start);
+
         let mut missing = missing_offsets(&self.source, &starts, now)
             .await
             .map_err(source_failure)?;

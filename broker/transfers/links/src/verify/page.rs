@@ -6,6 +6,7 @@ use raftline_admin::links::LinkError;
 use raftline_kafka_client::AbortedTransaction;
 use raftline_proto::batch::{self, Record, foreign};
 use raftline_proto::limits::BATCH_DECOMPRESSED_BYTES_MAX;
+use raftline_proto::ordering::Order;
 use raftline_proto::transactions::{BatchRole, Outcome};
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
@@ -74,7 +75,7 @@ impl Fetched {
 
     fn fill(mut self, page: &mut Page, salt: u64) -> Result<(), String> {
         self.aborted
-            .sort_unstable_by_key(|aborted| Reverse(aborted.first_offset));
+            .order_by_key(|aborted| Reverse(aborted.first_offset));
         let has_buffers = !self.buffers.is_empty();
         let mut aborting = BTreeSet::new();
         let mut decompressed_bytes = 0;
