@@ -4,6 +4,7 @@
 //! replica goes offline and repairs itself from the replicas that are about to be deleted, and is then scrubbed again.
 //! The reassignment continues once every remaining broker that is up reports an intact log.
 
+use crate::blocking::spawn_blocking;
 use futures_util::FutureExt as _;
 use parking_lot::Mutex;
 use raftline_engine::threads::handle::Shards;
@@ -21,7 +22,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Semaphore, watch};
-use tokio::task::{JoinSet, spawn_blocking};
+use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 /// The state of one requested scrub (a check of all of a log's checksums). The variant names are part of the protocol
@@ -209,7 +210,7 @@ impl CopyChecks {
             }
 
             checks.states.lock().remove(&key);
-        }));
+        }).map(drop).boxed());
 
         state
     }

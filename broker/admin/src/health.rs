@@ -15,6 +15,7 @@ use raftline_machines::runtime::LoadProgress;
 use raftline_proto::api::{BalancerWarning, LinkWarning};
 use raftline_proto::ids::{GroupId, NodeId, Offset};
 use raftline_proto::metadata::PartitionRecord;
+use raftline_proto::ordering::CollectOrdered;
 use raftline_services::broker::Broker;
 use raftline_services::machines::monitor::MachineMonitor;
 use raftline_services::replicas::ReplicaReport;
@@ -170,7 +171,7 @@ impl Health {
             .filter(|status| status.has_far_future_time)
             .map(|status| GroupId(status.group));
 
-        *self.far_future_logs.lock() = groups.chain(uploaded).collect();
+        *self.far_future_logs.lock() = groups.chain(uploaded).collect_set();
     }
 
     /// Names only the partitions that this broker leads, so that the cluster's health names each one once.
@@ -256,14 +257,14 @@ impl Health {
         loads
             .into_iter()
             .filter(|(group, _)| is_starting(group))
-            .collect()
+            .collect_map()
     }
 
     /// Returns the local replicas on whose state machine no other broker may rely. Unlike the heartbeats, this includes
     /// the first moments after a start.
     pub fn unready_machines(&self) -> BTreeSet<GroupId> {
         // In this order, a machine that fails meanwhile is not missed.
-        let mut unready: BTreeSet<GroupId> = self.first_loads().into_keys().collect();
+        let mut unready: BTreeSet<GroupId> = self.first_loads().into_keys().collect_set();
         unready.extend(self.machines.stopped(self.broker.clock.monotonic()));
 
         unready
@@ -421,7 +422,7 @@ impl Health {
             let abilities = match told {
                 Ok(told) => PeerAbilities {
                     votes: Votes::In(told.voting()),
-                    unready_machines: told.unready_machines.into_iter().collect(),
+                    unready_machines: told.unready_machines.into_iter().collect_set(),
                 },
                 Err(status) if status.code() == Code::Unimplemented => PeerAbilities {
                     votes: Votes::NeverLost,
@@ -504,7 +505,7 @@ impl Health {
 
             // A leaderless partition can only get a leader after a change of the view.
             let waits_for_others = names.is_empty();
-            *self.starting.lock() = Some(behind.keys().copied().collect());
+            *self.starting.lock() = Some(behind.keys().copied().collect_set());
             *self.behind.lock() = Some(names);
 
             if behind.is_empty() || (waits_for_others && changes.changed().await.is_err()) {

@@ -8,12 +8,14 @@
 //! | Calls | [`mod@operations`], [`table`], `dispatch`, [`permissions`], [`api_errors`], `released` |
 //! | Monitoring | [`findings`], [`health`], [`inspection`], [`metrics`] |
 //! | Checks before data is deleted | `copy_checks`, `disk_loss_check`, `recovery_checks`, `clock_trust` |
+//! | Blocking work | `blocking` |
 //! | Moving data | `backups`, `topic_restores`, `balancer`, [`links`] |
 #![forbid(unsafe_code)]
 
 pub mod api_errors;
 mod backups;
 mod balancer;
+pub mod blocking;
 mod clock_trust;
 mod copy_checks;
 mod disk_loss_check;

@@ -18,6 +18,7 @@ use limits::ERRORS_MAX;
 use raftline_proto::backup_api as api;
 use raftline_proto::ids::{NodeId, TopicId};
 use raftline_proto::links::TopicRestore;
+use raftline_proto::ordering::{CollectOrdered, Order};
 use raftline_services::broker::Broker;
 use raftline_services::inquiry::Inquiry;
 use raftline_services::tiering::BudgetedChunks;
@@ -142,11 +143,11 @@ impl TopicRestores {
             .await;
 
         let mut statuses: Vec<_> = answers.into_values().flatten().flatten().collect();
-        statuses.sort_by_key(|status| status.term);
+        statuses.order_by_key(|status| status.term);
         statuses
             .into_iter()
             .map(|status| (status.partition, status))
-            .collect()
+            .collect_map()
     }
 
     async fn load_backup(&self, restore: &TopicRestore) -> Result<Backup, OperationError> {

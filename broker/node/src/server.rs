@@ -6,6 +6,7 @@ use crate::shutdown::Stop;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use raftline_admin::Admin;
+use raftline_admin::blocking::spawn_blocking;
 use raftline_common::clock::Clock;
 use raftline_config::security::Security;
 use raftline_config::{Config, ProcessRole};
@@ -357,7 +358,7 @@ fn start_engine(
 }
 
 async fn stop_engine(engine: Engine) {
-    match tokio::task::spawn_blocking(move || engine.stop()).await {
+    match spawn_blocking(move || engine.stop()).await {
         Ok(Ok(())) => tracing::info!("stopped"),
         Ok(Err(error)) => {
             tracing::warn!(%error, "the broker stopped, but its last flush to disk failed, so log recovery \
@@ -382,7 +383,7 @@ async fn release_directory(identity: &Arc<Identity>, is_right: bool) {
         own.save_peer_counts()
     };
 
-    match tokio::task::spawn_blocking(keeping).await {
+    match spawn_blocking(keeping).await {
         Ok(Ok(())) => {}
         Ok(Err(error)) => {
             tracing::warn!(
@@ -671,7 +672,7 @@ async fn persist_cluster_identity(identity: &Arc<Identity>, view: &NodeView) -> 
                     .and_then(|()| noting.save_feature_level(level))
             };
 
-            match tokio::task::spawn_blocking(note).await {
+            match spawn_blocking(note).await {
                 Ok(Ok(())) if known.is_none() => {
                     tracing::info!(
                         event_type = "cluster_joined",

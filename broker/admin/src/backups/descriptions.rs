@@ -5,6 +5,7 @@ use crate::OperationError;
 use futures_util::future::{BoxFuture, join_all};
 use raftline_proto::backup_api as api;
 use raftline_proto::ids::NodeId;
+use raftline_proto::ordering::{CollectOrdered, Order};
 use raftline_services::inquiry::backups::BackupInquiry;
 use raftline_services::tiering::status::UploadStatus;
 use raftline_shard::image::TopicImage;
@@ -138,7 +139,7 @@ impl Backups {
         }
 
         let mut topics: Vec<_> = self.view.image().topics.iter().cloned().collect();
-        topics.sort_by(|left, right| left.name.cmp(&right.name));
+        topics.order_by(|left, right| left.name.cmp(&right.name));
         Ok(topics)
     }
 
@@ -156,7 +157,7 @@ impl Backups {
         let calls = by_leader
             .into_iter()
             .map(|(node, groups)| self.statuses_on(node, groups));
-        join_all(calls).await.into_iter().flatten().collect()
+        join_all(calls).await.into_iter().flatten().collect_map()
     }
 
     async fn statuses_on(
@@ -206,7 +207,7 @@ fn describe_with(
             partitions: partitions(topic),
         })
         .collect();
-    topics.sort_by(|left, right| left.name.cmp(&right.name));
+    topics.order_by(|left, right| left.name.cmp(&right.name));
 
     let mut inconsistencies = backup.inconsistencies.clone();
     inconsistencies.extend(findings.describe(|id| backup.name_of(id)));

@@ -6,6 +6,7 @@ use crate::OperationError;
 use futures_util::future::join_all;
 use raftline_proto::ids::{GroupId, NodeId, Term};
 use raftline_proto::manifest::Manifest;
+use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::time::Now;
 use raftline_services::inquiry::backups::{BackupInquiry, Packed, StepAnswer};
 use raftline_shard::image::MetadataImage;
@@ -93,7 +94,7 @@ impl BackupHost for Host<'_> {
         let calls = by_leader
             .into_iter()
             .map(|(node, parts)| self.ask_broker(node, attempt, step, parts));
-        join_all(calls).await.into_iter().flatten().collect()
+        join_all(calls).await.into_iter().flatten().collect_map()
     }
 
     fn has_leader(&self, group: GroupId) -> bool {
@@ -143,5 +144,5 @@ fn needed_backups(image: &MetadataImage) -> BTreeSet<BackupId> {
         .filter_map(|topic| topic.running_restore())
         .filter(|restore| Some(restore.cluster) == cluster)
         .filter_map(|restore| BackupId::parse(&restore.backup))
-        .collect()
+        .collect_set()
 }

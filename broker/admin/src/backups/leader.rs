@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use raftline_common::clock::Clock;
 use raftline_coordinators::transactions::types::TransactionRequest;
 use raftline_proto::ids::GroupId;
+use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::time::Monotonic;
 use raftline_services::inquiry::backups::{Packed, StepAnswer};
 use raftline_services::local_node::LocalNode;
@@ -85,7 +86,7 @@ impl Leader {
             .filter_map(|(group, part)| {
                 Some((GroupId(group), part.decode(PartitionBackup::decode)?))
             })
-            .collect();
+            .collect_map();
 
         if step == Step::Store {
             let uploads = self.start_uploads(attempt, &parts);

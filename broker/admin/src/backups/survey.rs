@@ -16,6 +16,7 @@ use comparison::{Answers, Comparison};
 use futures_util::future::join_all;
 use raftline_proto::backups::{BackupState, BucketId};
 use raftline_proto::ids::NodeId;
+use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::time::Monotonic;
 use raftline_services::inquiry::survey::{BackupOptions, Origin, Question, Report};
 use raftline_services::inquiry::{Inquiry, InquiryError};
@@ -180,7 +181,7 @@ impl Host<'_> {
     async fn ask_brokers(&self, question: &Question) -> Answers {
         let service = self.service;
         let image = service.view.image();
-        let mut nodes: BTreeSet<NodeId> = image.brokers.keys().copied().collect();
+        let mut nodes: BTreeSet<NodeId> = image.brokers.keys().copied().collect_set();
         nodes.insert(service.node);
 
         let founders = service.identity.members();
@@ -278,7 +279,7 @@ impl Host<'_> {
                 .sharing
                 .iter()
                 .filter_map(|node| question.search.probes.get(&node.0));
-            question.confirmed = probes.cloned().collect();
+            question.confirmed = probes.cloned().collect_set();
         }
 
         Ok(verdict)
@@ -296,7 +297,7 @@ impl Host<'_> {
             state.bucket = bucket;
             state.options = options
                 .map(|(node, options)| (NodeId(*node), options.0))
-                .collect();
+                .collect_map();
             state.excluded.clone_from(&memory.excluded);
         };
 

@@ -8,6 +8,7 @@ use raftline_balancer::status::{Delay, MoveState, Pause, Rebalance, RebalanceSta
 use raftline_proto::balancer::BalancerSettings;
 use raftline_proto::balancer_api as api;
 use raftline_proto::ids::NodeId;
+use raftline_proto::ordering::CollectOrdered;
 use raftline_shard::controller::broker_configs::preferred_leader;
 use raftline_shard::image::MetadataImage;
 use std::collections::{BTreeMap, BTreeSet};
@@ -128,7 +129,7 @@ fn current_brokers(
         .keys()
         .chain(&status.lost)
         .map(|node| (*node, 0))
-        .collect();
+        .collect_map();
     for partition in image.topics.iter().flat_map(|topic| &topic.partitions) {
         if let Some(node) = preferred_leader(image, partition) {
             *leaders.entry(node).or_default() += 1;

@@ -3,6 +3,7 @@
 use super::BalancerService;
 use super::limits::CONFIRMATION_RETRY_PAUSE;
 use crate::OperationError;
+use crate::blocking::spawn_blocking;
 use parking_lot::Mutex;
 use raftline_balancer::report::Reports;
 use raftline_balancer::status::Status;
@@ -82,7 +83,7 @@ impl BalancerService {
         let reports = driver.reports.lock().clone();
         let now = self.broker.clock.now();
 
-        let task = tokio::task::spawn_blocking(move || {
+        let task = spawn_blocking(move || {
             let observation = Observation {
                 now,
                 image: &image,

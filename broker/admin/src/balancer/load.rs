@@ -7,6 +7,7 @@ use raftline_balancer::report::{LoadReport, ReplicaLoad, SlotLoad, Traffic, Usag
 use raftline_engine::threads::handle::Shards;
 use raftline_identity::Identity;
 use raftline_proto::ids::{GroupId, NodeId};
+use raftline_proto::ordering::CollectOrdered;
 use raftline_raft::types::Role;
 use raftline_services::host::{self, DiskUsage};
 use raftline_services::local_node::LocalNode;
@@ -85,7 +86,7 @@ impl BalancerService {
 
             let interval = self.report_interval();
             let rates = meter.update(self.broker.clock.monotonic(), interval, totals);
-            *self.load.rates.lock() = rates.into_iter().collect();
+            *self.load.rates.lock() = rates.into_iter().collect_map();
             self.broker.view.set_capacity(self.load.free_capacity());
 
             let _ = timeout(

@@ -2,6 +2,7 @@
 
 use super::state::ClusterState;
 use super::wording;
+use raftline_proto::ordering::CollectOrdered;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -24,7 +25,7 @@ impl Backlogs {
         let in_sync: BTreeMap<u64, &[u32]> = topics
             .flat_map(|topic| &topic.partitions)
             .map(|partition| (partition.group, &partition.in_sync[..]))
-            .collect();
+            .collect_map();
 
         let mut backlogs = BTreeMap::new();
         for leader in state.replicas() {

@@ -6,6 +6,7 @@ use super::finding::{Finding, FindingCode};
 use super::state::ClusterState;
 use super::wording::{self, abbreviate};
 use raftline_proto::api::PartitionInfo;
+use raftline_proto::ordering::{CollectOrdered, Order};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
@@ -24,7 +25,7 @@ struct Place<'a>(&'a str, u32);
 pub(super) fn leaderless(state: &ClusterState) -> Vec<Finding> {
     // The brokers' statuses are newer than the metadata, and a leader knows of its election before the others do.
     let leaders = state.replicas().filter(|replica| replica.role == "leader");
-    let led_groups: BTreeSet<u64> = leaders.map(|replica| replica.group).collect();
+    let led_groups: BTreeSet<u64> = leaders.map(|replica| replica.group).collect_set();
 
     let mut elected = Vec::new();
     let mut among: BTreeMap<_, Vec<Place<'_>>> = BTreeMap::new();
@@ -35,7 +36,7 @@ pub(super) fn leaderless(state: &ClusterState) -> Vec<Finding> {
         }
 
         let mut replicas = partition.replicas.clone();
-        replicas.sort_unstable();
+        replicas.order();
         let key = (replicas, &partition.witnesses);
         among.entry(key).or_default().push(place);
     }

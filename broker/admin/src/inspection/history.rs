@@ -6,6 +6,7 @@ use crate::metrics::groups::lags;
 use raftline_coordinators::consumer_groups::types::ListGroups;
 use raftline_engine::telemetry::counters::DistributionSnapshot;
 use raftline_proto::ids::{NodeId, TopicId};
+use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::time::Monotonic;
 use raftline_services::inquiry::Inquiry;
 use raftline_services::inquiry::documents::{BrokerHistory, HistorySample};
@@ -207,7 +208,7 @@ impl CounterReading {
                 std::array::from_fn(|nth| now[nth].saturating_sub(then[nth]) as f64 / seconds),
             )
         });
-        rates.collect()
+        rates.collect_map()
     }
 }
 

@@ -2,6 +2,7 @@
 
 use super::answer_cache::RecentAnswers;
 use super::{Inspection, metadata};
+use crate::blocking::spawn_blocking;
 use crate::findings::{
     self, ClusterState, Finding, FindingCode, Findings, NoStatus, messages, wording,
 };
@@ -13,6 +14,7 @@ use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, join, join_all};
 use raftline_proto::api::{MetadataReply, NodeStatusReply, NodeStatusRequest};
 use raftline_proto::ids::NodeId;
+use raftline_proto::ordering::Order;
 use raftline_proto::time::Monotonic;
 use raftline_services::broker::Broker;
 use raftline_services::broker_liveness::PARTITIONS_AT_ONCE;
@@ -93,7 +95,7 @@ impl Admin {
 
         // Checking every partition would delay the requests on a network thread.
         let check = move || json_text(&overview(&broker, statuses, reports));
-        match tokio::task::spawn_blocking(check).await {
+        match spawn_blocking(check).await {
             Ok(overview) => overview,
             Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
             // The runtime is shutting down, and will drop this task too.
@@ -301,6 +303,6 @@ fn describe_cluster(broker: &Broker) -> MetadataReply {
         topics.push(info);
     }
 
-    topics.sort_by(|left, right| left.name.cmp(&right.name));
+    topics.order_by(|left, right| left.name.cmp(&right.name));
     metadata::cluster(broker, topics)
 }

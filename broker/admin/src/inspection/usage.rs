@@ -3,6 +3,7 @@
 use super::Inspection;
 use raftline_executor::payload::OutReply;
 use raftline_proto::ids::GroupId;
+use raftline_proto::ordering::CollectOrdered;
 use raftline_services::broker_liveness::PARTITIONS_AT_ONCE;
 use raftline_shard::types::Event;
 use serde::{Deserialize, Serialize};
@@ -73,6 +74,6 @@ impl Inspection {
         usage
             .into_iter()
             .map(|(name, total)| (name.to_owned(), total))
-            .collect()
+            .collect_map()
     }
 }

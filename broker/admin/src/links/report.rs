@@ -4,6 +4,7 @@
 use super::status::PartitionStatus;
 use parking_lot::Mutex;
 use raftline_proto::link_api as api;
+use raftline_proto::ordering::CollectOrdered;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -67,7 +68,7 @@ impl LinkReports {
             .iter()
             .filter(|(name, _)| link.is_none_or(|link| link == name.as_str()))
             .map(|(name, report)| (name.clone(), report.clone()))
-            .collect()
+            .collect_map()
     }
 
     /// Changes a link's report, which is empty at first.

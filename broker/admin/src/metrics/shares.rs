@@ -4,6 +4,7 @@ use super::Metrics;
 use super::collector::{OTHERS, SampleSet};
 use crate::limits::SHARE_METRICS_WAIT;
 use futures_util::{StreamExt, stream};
+use raftline_proto::ordering::Order;
 use raftline_services::limits::SHARE_CALLS_AT_ONCE;
 use raftline_services::shares::PartitionStatus;
 use std::cmp::Reverse;
@@ -49,7 +50,7 @@ impl Metrics {
             .collect()
             .await;
         let mut groups: Vec<_> = measured.into_iter().flatten().collect();
-        groups.sort_by_key(|(_, values)| Reverse(*values));
+        groups.order_by_key(|(_, values)| Reverse(*values));
 
         let others = groups.split_off(self.series_max.min(groups.len()));
         let others = others

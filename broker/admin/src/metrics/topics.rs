@@ -3,6 +3,7 @@
 use super::collector::{OTHERS, SampleSet};
 use super::{Metrics, SampleValue};
 use raftline_proto::ids::GroupId;
+use raftline_proto::ordering::Order;
 use raftline_services::broker_liveness::PARTITIONS_AT_ONCE;
 use std::cmp::Reverse;
 
@@ -178,7 +179,7 @@ impl Metrics {
         mut topics: Vec<(&str, u64)>,
     ) {
         topics.retain(|(_, value)| *value > 0);
-        topics.sort_by_key(|(_, value)| Reverse(*value));
+        topics.order_by_key(|(_, value)| Reverse(*value));
         let (largest, others) = topics.split_at(topics.len().min(self.series_max));
         for (topic, value) in largest.iter() {
             found.by(name, topic, *value);

@@ -1,6 +1,7 @@
 //! Splits the traffic counters into series for the busiest topics and one series for all others.
 
 use raftline_proto::ids::TopicId;
+use raftline_proto::ordering::Order;
 use raftline_services::partitions::traffic::Volume;
 use std::collections::BTreeMap;
 
@@ -23,12 +24,12 @@ impl TrafficShares {
         count: usize,
     ) -> (Vec<(TopicId, Volume)>, Volume) {
         let mut busiest: Vec<TopicId> = now.keys().copied().collect();
-        busiest.sort_by_key(|topic| {
+        busiest.order_by_key(|topic| {
             let [_, received, _, sent] = now[topic];
             std::cmp::Reverse(received + sent)
         });
         busiest.truncate(count);
-        busiest.sort_unstable();
+        busiest.order();
 
         for (topic, volume) in &now {
             let seen = self.seen.get(topic).copied().unwrap_or_default();

@@ -3,6 +3,7 @@
 use super::Metrics;
 use super::collector::SampleSet;
 use raftline_proto::ids::GroupId;
+use raftline_proto::ordering::Order;
 use raftline_proto::time::Monotonic;
 use raftline_services::limits;
 use raftline_shard::image::MetadataImage;
@@ -56,7 +57,7 @@ impl Metrics {
             });
         let mut ages: Vec<(&str, u64)> = ages.collect();
 
-        ages.sort_by_key(|(_, age)| Reverse(*age));
+        ages.order_by_key(|(_, age)| Reverse(*age));
         found.set(
             "raftline_oldest_transaction_age_seconds",
             ages.first().map_or(0, |(_, age)| *age),

@@ -11,6 +11,7 @@ use raftline_proto::api::{
     SnapshotMetadataRequest,
 };
 use raftline_proto::ids::{Incarnation, NodeId, PartitionIndex, Term, TopicId};
+use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::time::Monotonic;
 use raftline_services::broker::Broker;
 use raftline_shard::controller::broker_configs::{CORDONED_LOG_DIRS, LEADER_PRIORITY};
@@ -277,7 +278,7 @@ pub(crate) async fn alter_topic(
         .set
         .into_iter()
         .map(|(name, value)| (name, Some(value)))
-        .collect();
+        .collect_map();
     let mut twice = None;
 
     for name in request.reset {

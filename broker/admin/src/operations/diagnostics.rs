@@ -11,6 +11,7 @@ use raftline_proto::api::{
     LogLevelReply, ReadDiagnosticsReply, ReadDiagnosticsRequest, ReadMetricsReply,
     ReadMetricsRequest, SetLogLevelRequest, TrustClockReply, TrustClockRequest,
 };
+use raftline_proto::ordering::Order;
 use raftline_services::audit::{self, changes};
 use std::cmp::Reverse;
 use std::net::SocketAddr;
@@ -49,7 +50,7 @@ pub(crate) async fn list_clients(
     _: ListClientsRequest,
 ) -> Result<ListClientsReply, OperationError> {
     let mut clients = broker.admission.connected_clients();
-    clients.sort_by_key(|client| Reverse(client.received_bytes.saturating_add(client.sent_bytes)));
+    clients.order_by_key(|client| Reverse(client.received_bytes.saturating_add(client.sent_bytes)));
     let canonical = |address: SocketAddr| {
         SocketAddr::new(address.ip().to_canonical(), address.port()).to_string()
     };

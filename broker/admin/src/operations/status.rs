@@ -13,6 +13,7 @@ use raftline_proto::api::{
 };
 use raftline_proto::ids::{GroupId, NodeId};
 use raftline_proto::ids::{Offset, ProducerId};
+use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::time::Monotonic;
 use raftline_raft::types::Role;
 use raftline_services::broker::Broker;
@@ -72,7 +73,7 @@ impl Health {
     /// serve no requests, and does not say whether the broker is safe to stop.
     pub fn quick_status(&self) -> NodeStatusReply {
         let view = &self.broker.view;
-        let mut groups: BTreeSet<GroupId> = view.closed().into_iter().collect();
+        let mut groups: BTreeSet<GroupId> = view.closed().into_iter().collect_set();
         groups.extend(self.machine_problems().into_keys());
         groups.extend(self.loading_machines().into_keys());
 
@@ -231,7 +232,8 @@ fn alarm(names: &GroupNames<'_>, group: GroupId, text: String) -> AlarmStatus {
 
 /// Names every Raft group that has a replica on broker `own`.
 fn names(image: &MetadataImage, own: NodeId) -> GroupNames<'_> {
-    let mut names = BTreeMap::from([(GroupId::COORDINATOR, ("", 0))]);
+    let mut names = BTreeMap::new();
+    names.insert(GroupId::COORDINATOR, ("", 0));
     for topic in image.topics.iter() {
         for (partition, index) in topic.partitions.iter().zip(0..) {
             if partition.replicas.contains(&own) {

@@ -7,6 +7,7 @@ use futures_util::future::join_all;
 use raftline_proto::backup_api as api;
 use raftline_proto::ids::{Offset, PartitionIndex, Term, TopicId};
 use raftline_proto::links::TopicRestore;
+use raftline_proto::ordering::Order;
 use raftline_proto::time::Timestamp;
 use raftline_shard::controller::internal_topics::{GROUPS, is_internal};
 use raftline_shard::image::{MetadataImage, TopicImage};
@@ -290,7 +291,7 @@ fn candidates(
 ) -> Result<Vec<ListedBackup>, OperationError> {
     match (request.backup_id.as_str(), request.at_ms) {
         ("", None) => {
-            backups.sort_by_key(|listed| Reverse(listed.id));
+            backups.order_by_key(|listed| Reverse(listed.id));
             Ok(backups)
         }
         ("", Some(at_ms)) => match backup::choose(&backups, Some(Timestamp(at_ms))) {

@@ -8,6 +8,7 @@ use raftline_admin::Admin;
 use raftline_coordinators::consumer_groups::types::{GroupError, ListGroups};
 use raftline_peer::{controller_requests, forwarding, group_requests};
 use raftline_proto::ids::{GroupId, Index, NodeId};
+use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::peer::forwarding_server::Forwarding;
 use raftline_proto::peer::read_ends_reply::End;
 use raftline_proto::peer::{
@@ -272,12 +273,12 @@ impl Forwarding for ForwardingService {
                         },
                     )
                 })
-                .collect(),
+                .collect_map(),
             partners: told
                 .partners
                 .into_iter()
                 .map(|(group, node)| (group.0, node.0))
-                .collect(),
+                .collect_map(),
             ends: told
                 .ends
                 .into_iter()
@@ -290,14 +291,14 @@ impl Forwarding for ForwardingService {
                         },
                     )
                 })
-                .collect(),
+                .collect_map(),
             voteless: told.voteless.into_iter().map(|group| group.0).collect(),
             abstaining: told.abstaining.into_iter().map(|group| group.0).collect(),
             terms: told
                 .terms
                 .into_iter()
                 .map(|(group, term)| (group.0, term.0))
-                .collect(),
+                .collect_map(),
         }))
     }
 

@@ -12,6 +12,7 @@ use raftline_proto::api::{
     MetadataRequest, TopicInfo,
 };
 use raftline_proto::ids::GroupId;
+use raftline_proto::ordering::Order;
 use raftline_services::request::RequestContext;
 use raftline_shard::controller::topic_names::check_topic_name;
 use raftline_shard::image::TopicImage;
@@ -47,7 +48,7 @@ pub(crate) async fn metadata(
                 .map(|topic| topic_info(broker, context, topic)),
         );
 
-        topics.sort_by(|left, right| left.name.cmp(&right.name));
+        topics.order_by(|left, right| left.name.cmp(&right.name));
     }
 
     let too_many = request.topics.len() > limits::METADATA_TOPICS_MAX;

@@ -15,11 +15,11 @@ use raftline_proto::api::{
     TransactionInfo,
 };
 use raftline_proto::ids::{NodeId, ProducerId};
+use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::time::Timestamp;
 use raftline_services::broker::Broker;
 use raftline_services::transactions::{ProducerSummary, Reach};
 use raftline_shard::controller::internal_topics::GROUPS;
-use std::collections::BTreeSet;
 
 pub(crate) async fn list(
     Call {
@@ -37,7 +37,7 @@ pub(crate) async fn list(
         .filter(|state| named.contains(state))
         .collect();
 
-    let producers = BTreeSet::from_iter(request.producer_ids);
+    let producers = request.producer_ids.into_iter().collect_set();
     let mut listed = list_all(broker, states).await?;
     listed.retain(|it| producers.is_empty() || producers.contains(&it.producer.id.0));
 

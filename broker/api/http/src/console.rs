@@ -51,6 +51,7 @@ use raftline_codec::Format;
 use raftline_listener::client_identity::ClientIdentity;
 use raftline_proto::access::{Operation, Resource};
 use raftline_proto::ids::{NodeId, TopicId};
+use raftline_proto::ordering::Order;
 use raftline_services::admission::logins::Login;
 use raftline_services::admission::permissions::RequiredPermission::{
     self, ByName, OnCluster, Public,
@@ -803,4 +804,14 @@ fn not_found(why: impl Into<String>) -> HttpError {
 
 fn unavailable(why: impl Into<String>) -> HttpError {
     HttpError::new(StatusCode::SERVICE_UNAVAILABLE, 503, why)
+}
+
+/// Sorts stably by a key that is expensive to compute.
+fn order_by_cached_key<T: Copy, K: Ord>(rows: &mut [T], key: impl Fn(&T) -> K) {
+    let mut keyed: Vec<(K, T)> = rows.iter().map(|row| (key(row), *row)).collect();
+    keyed.order_by(|left, right| left.0.cmp(&right.0));
+
+    for (place, (_, row)) in rows.iter_mut().zip(keyed) {
+        *place = row;
+    }
 }

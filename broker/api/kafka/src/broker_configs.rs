@@ -5,6 +5,7 @@ use super::configs::{BOOLEAN, INT, LIST, LONG, STRING, config_type};
 use super::listener::ListenerState;
 use super::metadata;
 use raftline_kafka::api_versions::KAFKA_VERSION;
+use raftline_proto::ordering::{CollectOrdered, Order};
 use raftline_shard::topic_configs::{ConfigKey, effective};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -42,7 +43,7 @@ pub(crate) fn all(listener: &ListenerState) -> Vec<BrokerConfig> {
         .chain(topic_defaults(listener))
         .collect();
 
-    all.sort_unstable();
+    all.order();
     all
 }
 
@@ -266,7 +267,7 @@ fn topic_defaults(listener: &ListenerState) -> Vec<BrokerConfig> {
         .new_topics()
         .configs
         .entries()
-        .collect();
+        .collect_map();
 
     let mut configs = Vec::new();
     for (name, key) in of_topics

@@ -30,6 +30,7 @@ use raftline_kafka::kafka_protocol::messages::{
 use raftline_kafka::uuid::Uuid;
 use raftline_proto::access::Operation;
 use raftline_proto::ids::TopicId;
+use raftline_proto::ordering::CollectOrdered;
 use raftline_shard::image::MetadataImage;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -211,7 +212,7 @@ fn denied<'a>(
     topics
         .filter(|name| listener.require_topic(call, Operation::Read, name).is_err())
         .cloned()
-        .collect()
+        .collect_set()
 }
 
 pub(crate) fn topic_partition(topic: &TopicName, partition: i32) -> TopicPartition {

@@ -18,6 +18,7 @@ use raftline_kafka::kafka_protocol::messages::{
 };
 use raftline_proto::access::{Operation, Resource};
 use raftline_proto::ids::NodeId;
+use raftline_proto::ordering::{CollectOrdered, Order};
 use raftline_services::cluster::configs::{ConfigChange, ConfigOwner};
 use raftline_services::shares::GroupConfigError;
 use raftline_shard::controller::broker_configs::BROKER_CONFIG_KEYS;
@@ -147,7 +148,7 @@ fn described(
             defaults.retain(|name, _| asked(name));
             add_cluster_defaults(&mut told, &defaults, synonyms, documentation);
 
-            told.sort_by(|one, other| one.name.cmp(&other.name));
+            told.order_by(|one, other| one.name.cmp(&other.name));
             Ok(told)
         }
         GROUP => {
@@ -346,7 +347,7 @@ pub(crate) async fn alter(
             let owner = owner(resource.resource_type, &resource.resource_name)?;
             let wanted: BTreeMap<_, _> = wanted
                 .filter(|(name, value)| value.is_some() || is_known(owner, name))
-                .collect();
+                .collect_map();
 
             let cluster = &listener.broker.cluster;
             if let ConfigOwner::Group(group) = owner {

@@ -12,6 +12,7 @@ use raftline_kafka::kafka_protocol::messages::{
     ElectLeadersRequest, ElectLeadersResponse, TopicName,
 };
 use raftline_proto::ids::NodeId;
+use raftline_proto::ordering::Order;
 use raftline_services::leadership::TransferFailure;
 use raftline_shard::controller::broker_configs::preferred_leader;
 use std::collections::BTreeMap;
@@ -89,7 +90,7 @@ pub(crate) async fn elect(
     }
 
     let results = results.into_iter().map(|(topic, mut partitions)| {
-        partitions.sort_by_key(|partition| partition.partition_id);
+        partitions.order_by_key(|partition| partition.partition_id);
         ReplicaElectionResult::default()
             .with_topic(topic)
             .with_partition_result(partitions)

@@ -12,6 +12,7 @@ use raftline_kafka::kafka_protocol::messages::{
     DescribeLogDirsRequest, DescribeLogDirsResponse, TopicName,
 };
 use raftline_proto::ids::GroupId;
+use raftline_proto::ordering::{CollectOrdered, Order};
 use raftline_shard::controller::broker_configs::is_cordoned;
 use raftline_shard::image::TopicImage;
 use std::collections::{BTreeMap, BTreeSet};
@@ -100,9 +101,9 @@ fn asked(
                 .iter()
                 .cloned()
                 .collect();
-            all.sort_by(|left, right| left.name.cmp(&right.name));
+            all.order_by(|left, right| left.name.cmp(&right.name));
 
-            let indexes = |topic: &TopicImage| (0..).take(topic.partitions.len()).collect();
+            let indexes = |topic: &TopicImage| (0..).take(topic.partitions.len()).collect_set();
             all.into_iter()
                 .map(|topic| (Arc::clone(&topic), indexes(&topic)))
                 .collect()

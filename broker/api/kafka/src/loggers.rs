@@ -5,6 +5,7 @@ use super::listener::ListenerState;
 use raftline_config::logging::LogLevelError;
 use raftline_config::logging::loggers::{self, ROOT};
 use raftline_kafka::error::ErrorCode;
+use raftline_proto::ordering::CollectOrdered;
 use raftline_services::audit::{self, changes};
 use raftline_services::cluster::configs::ConfigChange;
 use std::collections::BTreeMap;
@@ -26,7 +27,7 @@ pub(crate) fn levels(
     let levels = loggers::levels().map_err(refusal)?.into_iter();
     Ok(levels
         .map(|(name, level)| (name, level.to_string().to_uppercase()))
-        .collect())
+        .collect_map())
 }
 
 /// Changes the levels of all the named loggers, or of none.

@@ -19,6 +19,7 @@ use raftline_kafka::uuid::Uuid;
 use raftline_proto::access::{Operation, Resource};
 use raftline_proto::ids::{GroupId, NodeId, Term, TopicId};
 use raftline_proto::metadata::PartitionRecord;
+use raftline_proto::ordering::Order;
 use raftline_services::broker_liveness::{LivenessSnapshot, TermMismatch};
 use raftline_services::partitions::NotHosted;
 use raftline_services::replicas::ReplicaSets;
@@ -87,7 +88,7 @@ pub(crate) async fn metadata(
         _ => {
             let mut all: Vec<_> = broker.view.image().topics.iter().cloned().collect();
             all.retain(|topic| broker.admission.may_see_topic(&call.context, &topic.name));
-            all.sort_by(|left, right| left.name.cmp(&right.name));
+            all.order_by(|left, right| left.name.cmp(&right.name));
             broker.view.first_leaders(&all).await;
             let mut found = Vec::with_capacity(all.len());
             for topic in &all {

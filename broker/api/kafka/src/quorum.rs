@@ -16,6 +16,7 @@ use raftline_kafka::kafka_protocol::messages::{
 use raftline_kafka::uuid::Uuid;
 use raftline_proto::ids::{GroupId, NodeId};
 use raftline_proto::metadata::BrokerRecord;
+use raftline_proto::ordering::CollectOrdered;
 use raftline_services::inquiry::Inquiry;
 use raftline_services::inquiry::documents::ReplicaLogState;
 use raftline_services::replicas::ReplicaReport;
@@ -117,7 +118,7 @@ async fn metadata_partition(
             ReplicaLogState::Open { last, commit, .. } => Some((node, (last, commit))),
             ReplicaLogState::Closed { .. } => None,
         })
-        .collect();
+        .collect_map();
     let (_, committed) = *logs.get(&leader).ok_or_else(no_leader)?;
     let image = broker.view.image();
     let now = broker.clock.now().wall.get();

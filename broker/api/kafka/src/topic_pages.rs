@@ -14,6 +14,7 @@ use raftline_kafka::kafka_protocol::messages::{
 };
 use raftline_proto::access::{Operation, Resource};
 use raftline_proto::metadata::PartitionRecord;
+use raftline_proto::ordering::CollectOrdered;
 use raftline_services::broker_liveness::LivenessSnapshot;
 use raftline_shard::controller::internal_topics::is_internal;
 use raftline_shard::controller::topic_names::check_topic_name;
@@ -35,12 +36,12 @@ pub(crate) async fn describe(
             .iter()
             .map(|topic| topic.name.as_str())
             .filter(|name| listener.broker.admission.may_see_topic(&call.context, name))
-            .collect(),
+            .collect_set(),
         false => request
             .topics
             .iter()
             .map(|topic| topic.name.as_str())
-            .collect(),
+            .collect_set(),
     };
 
     let (from, index) = request

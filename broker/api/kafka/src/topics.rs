@@ -18,6 +18,7 @@ use raftline_kafka::kafka_protocol::messages::{
 };
 use raftline_proto::access::{Operation, Resource};
 use raftline_proto::ids::{NodeId, TopicId};
+use raftline_proto::ordering::Order;
 use raftline_proto::time::Monotonic;
 use raftline_services::admission::permissions::Denial;
 use raftline_services::cluster::Reason;
@@ -111,7 +112,7 @@ async fn create_one(
         return Err(refused(ErrorCode::InvalidRequest, why));
     }
 
-    assignment.sort_by_key(|partition| partition.partition_index);
+    assignment.order_by_key(|partition| partition.partition_index);
     if !assignment
         .iter()
         .zip(0..)

@@ -21,6 +21,7 @@ use raftline_kafka::kafka_protocol::messages::describe_transactions_response::{
 use raftline_kafka::transactions::{described_producers, written_markers};
 use raftline_proto::access::Operation::{Describe, Read};
 use raftline_proto::access::Resource;
+use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::time::Timestamp;
 use raftline_services::transactions::{ProducerSummary, Reach};
 use std::collections::BTreeSet;
@@ -189,7 +190,11 @@ pub(crate) async fn list(
         Err(error) => return answer.with_error_code(error.code()),
     };
 
-    let producers: BTreeSet<i64> = request.producer_id_filters.iter().map(|id| id.0).collect();
+    let producers: BTreeSet<i64> = request
+        .producer_id_filters
+        .iter()
+        .map(|id| id.0)
+        .collect_set();
     let started_before = listener
         .broker
         .clock

@@ -5,6 +5,7 @@ use crate::limits::CLIENT_FILTERS_MAX;
 use crate::local_commands::{shown, subcommand, unknown_subcommand};
 use crate::session::{Refusal, Session};
 use raftline_proto::access::Operation;
+use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::resp::parse_integer;
 use raftline_proto::resp::reply::ReplyWriter;
 use raftline_shard::topic_configs::tables::TableKind;
@@ -23,11 +24,12 @@ enum ClientFilter<'a> {
 
 impl ClientFilter<'_> {
     fn of_ids(ids: &[&[u8]], error: &str) -> Result<Self, Refusal> {
-        let ids: Option<_> = ids
+        let ids: Option<Vec<u64>> = ids
             .iter()
             .map(|id| parse_integer(id).map(i64::cast_unsigned))
             .collect();
-        ids.map(Self::Ids).ok_or_else(|| error.into())
+        ids.map(|ids| Self::Ids(ids.into_iter().collect_set()))
+            .ok_or_else(|| error.into())
     }
 
     fn of_type(name: &[u8]) -> Result<Self, Refusal> {

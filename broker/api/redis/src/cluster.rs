@@ -9,6 +9,7 @@ use futures_util::FutureExt as _;
 use raftline_proto::access::Operation;
 use raftline_proto::ids::{NodeId, PartitionIndex};
 use raftline_proto::metadata::PartitionRecord;
+use raftline_proto::ordering::{CollectOrdered, Order};
 use raftline_proto::resp::reply::ReplyWriter;
 use raftline_proto::resp::slots::{SLOTS, slot_of};
 use raftline_proto::time::Monotonic;
@@ -63,8 +64,11 @@ impl Directory {
                 let broker = Arc::clone(&self.broker);
                 let known = self.known.clone();
                 tokio::spawn(
-                    async move { (known.send_replace(ask_brokers(&broker).await), drop(alone)) }
-                        .boxed(),
+                    async move {
+                        known.send_replace(ask_brokers(&broker).await);
+                        drop(alone);
+                    }
+                    .boxed(),
                 );
             }
             return nodes;
@@ -85,7 +89,7 @@ fn running(broker: &Broker) -> BTreeSet<NodeId> {
         .alive()
         .into_iter()
         .chain([broker.identity.node()])
-        .collect()
+        .collect_set()
 }
 
 async fn ask_brokers(broker: &Broker) -> Arc<Nodes> {
@@ -106,7 +110,7 @@ async fn ask_brokers(broker: &Broker) -> Arc<Nodes> {
     });
 
     Arc::new(Nodes {
-        addresses: addresses.collect(),
+        addresses: addresses.collect_map(),
         asked,
         at: broker.clock.monotonic(),
     })
@@ -235,7 +239,7 @@ fn write_slots(masters: &[Master<'_>], out: &mut ReplyWriter) {
         .iter()
         .flat_map(|it| it.slots.iter().map(move |slots| (slots, it)))
         .collect();
-    ranges.sort_by_key(|(slots, _)| slots.start);
+    ranges.order_by_key(|(slots, _)| slots.start);
     out.array(ranges.len());
 
     for (slots, master) in ranges {

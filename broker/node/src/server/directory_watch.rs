@@ -2,6 +2,7 @@
 //! start detect a directory that was restored from an older copy.
 
 use crate::limits;
+use raftline_admin::blocking::spawn_blocking;
 use raftline_identity::{FILE_NAME, Identity, IdentityError};
 use std::sync::Arc;
 
@@ -18,7 +19,7 @@ pub(super) async fn keep_updated(identity: Arc<Identity>) {
         }
 
         let own = Arc::clone(&identity);
-        let written = tokio::task::spawn_blocking(move || own.write_rollback_marker()).await;
+        let written = spawn_blocking(move || own.write_rollback_marker()).await;
         match written {
             Ok(Ok(())) => noted = Some(recorded),
             Ok(Err(error)) => {
@@ -38,7 +39,7 @@ pub(super) async fn wait_for_identity_loss(identity: &Identity) -> IdentityError
     loop {
         looks.tick().await;
         let file = identity.directory().join(FILE_NAME);
-        if let Ok(Ok(false)) = tokio::task::spawn_blocking(move || file.try_exists()).await {
+        if let Ok(Ok(false)) = spawn_blocking(move || file.try_exists()).await {
             return IdentityError::Gone {
                 directory: identity.directory().to_owned(),
             };

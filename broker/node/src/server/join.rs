@@ -9,6 +9,7 @@ use raftline_peer::forwarding::{Members, RemoteBroker};
 use raftline_peer::{PeerState, Peers};
 use raftline_proto::ids::NodeId;
 use raftline_proto::metadata::BrokerRecord;
+use raftline_proto::ordering::CollectOrdered;
 use raftline_services::registration::Addresses;
 use raftline_shard::controller::snapshots;
 use raftline_shard::image::MetadataImage;
@@ -51,7 +52,7 @@ pub(super) async fn learn_members(
             Ok(true)
         }
         None if config.join.is_empty() => {
-            identity.configure_members(config.peers.keys().copied().collect())?;
+            identity.configure_members(config.peers.keys().copied().collect_set())?;
             Ok(false)
         }
         // An existing member must not wait for other brokers, because the cluster may need its vote to make progress.

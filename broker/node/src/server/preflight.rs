@@ -2,16 +2,17 @@
 
 use super::ServeError;
 use crate::limits;
+use futures_util::future::join_all;
 use raftline_config::Config;
 use raftline_engine::EngineError;
 use raftline_executor::shard_dirs::ShardDirsError;
 use raftline_identity as identity;
 use raftline_identity::{CopyPolicy, Identity, IdentityError};
 use raftline_peer::forwarding::runs_first_release;
+use raftline_proto::ordering::Order;
 use raftline_storage::{RealDisk, copy_on_write_filesystem};
 use std::io;
 use std::path::Path;
-use tokio::task::JoinSet;
 
 /// Refuses to convert a data directory from Raftline's first release while other brokers still run that release. This
 /// version cannot talk to those brokers, and the first release could not open the directory after the conversion.
@@ -23,7 +24,7 @@ pub(super) async fn refuse_old_peers(config: &Config) -> Result<(), ServeError> 
         return Err(ServeError::UnnamedOldPeer { node });
     }
 
-    let mut probes = JoinSet::new();
+    let mut probes = Vec::new();
     for (node, address) in config
         .peers
         .clone()
@@ -31,15 +32,15 @@ pub(super) async fn refuse_old_peers(config: &Config) -> Result<(), ServeError> 
         .filter(|(node, _)| *node != config.node)
     {
         let cluster = config.cluster_name.clone();
-        probes.spawn(async move {
+        probes.push(async move {
             runs_first_release(&address, cluster)
                 .await
                 .then(|| format!("broker {node} at {address}"))
         });
     }
 
-    let mut old: Vec<String> = probes.join_all().await.into_iter().flatten().collect();
-    old.sort();
+    let mut old: Vec<String> = join_all(probes).await.into_iter().flatten().collect();
+    old.order();
     if old.is_empty() {
         Ok(())
     } else {

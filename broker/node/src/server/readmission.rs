@@ -9,6 +9,8 @@
 
 use super::ServeError;
 use super::join::Registrant;
+use futures_util::future::join_all;
+use raftline_admin::blocking::spawn_blocking;
 use raftline_config::Config;
 use raftline_engine::EngineError;
 use raftline_engine::threads::handle::Shards;
@@ -20,6 +22,7 @@ use raftline_executor::readmission::{
 use raftline_identity::{CopyPolicy, Identity};
 use raftline_peer::Peers;
 use raftline_proto::ids::{GroupId, Index, NodeId};
+use raftline_proto::ordering::CollectOrdered;
 use raftline_shard::controller::snapshots;
 use raftline_shard::image::MetadataImage;
 use raftline_shard::limits::RECOVERY_LEVEL;
@@ -29,7 +32,6 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::pin::pin;
 use std::time::Duration;
-use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 /// For each shard whose stored Raft terms and votes were lost: the Raft groups or terms that it must still learn from
@@ -105,7 +107,7 @@ pub(super) fn pending(config: &Config, disk: &RealDisk) -> Pending {
             Unknown::on_disk(disk, &config.data_dir, shard).ok()??,
         ))
     };
-    (0..config.shards).filter_map(unknown).collect()
+    (0..config.shards).filter_map(unknown).collect_map()
 }
 
 /// Starts each replica whose stored Raft term and vote were lost, as soon as enough other brokers have reported their
@@ -137,7 +139,7 @@ pub(super) async fn readmit_the_rest(
         let asked = pending.clone();
         let logs = disk.clone();
         let data_dir = config.data_dir.clone();
-        let reading = tokio::task::spawn_blocking(move || {
+        let reading = spawn_blocking(move || {
             let readmission = Readmission {
                 node,
                 shards,
@@ -203,10 +205,8 @@ async fn show_waiting_logs(
             let disk = disk.clone();
             let data_dir = data_dir.to_owned();
             let floor = floors.get(&group).copied();
-            if let Ok(log) = tokio::task::spawn_blocking(move || {
-                WaitingLog::read(&disk, &data_dir, group, floor)
-            })
-            .await
+            if let Ok(log) =
+                spawn_blocking(move || WaitingLog::read(&disk, &data_dir, group, floor)).await
             {
                 view.waiting_logs.write().insert(group, log);
             }
@@ -287,7 +287,7 @@ async fn ask_all(
 
     let mut brokers: BTreeMap<NodeId, String> = others
         .chain(own.map(|own| (identity.node(), own.clone())))
-        .collect();
+        .collect_map();
     loop {
         for (node, address) in brokers.clone() {
             let Ok(Some((image, is_confirmed))) =
@@ -347,18 +347,18 @@ async fn survey(
     image: &MetadataImage,
     leader: NodeId,
 ) -> Option<Survey> {
-    let mut asked = JoinSet::new();
+    let mut asked = Vec::new();
     for (&node, address) in brokers
         .iter()
         .filter(|(node, _)| image.brokers.contains_key(node))
     {
         let terms = read_terms(address.clone(), peers.clone(), image.applied);
-        asked.spawn(async move { Some((node, timeout(ANSWER_WAIT, terms).await.ok()??)) });
+        asked.push(async move { Some((node, timeout(ANSWER_WAIT, terms).await.ok()??)) });
     }
 
     let mut survey = Survey::default();
     let mut has_leader = false;
-    for (node, terms) in asked.join_all().await.into_iter().flatten() {
+    for (node, terms) in join_all(asked).await.into_iter().flatten() {
         has_leader |= node == leader;
         survey.add(node, terms);
     }

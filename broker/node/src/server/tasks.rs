@@ -150,35 +150,35 @@ pub(super) fn start(
         }
     });
 
-    let kafka_server = tokio::spawn(optional_apis::serve_kafka(
-        listeners.kafka,
-        Arc::clone(broker),
-        Arc::clone(&signposts),
-    ));
+    let kafka_server = tokio::spawn(
+        optional_apis::serve_kafka(listeners.kafka, Arc::clone(broker), Arc::clone(&signposts))
+            .boxed(),
+    );
 
     let http_closes = stop.child_token();
     let http_server = match listeners.http {
         Some((socket, _)) => {
             let incoming =
                 Incoming::new(socket, Arc::clone(&broker.slots.http), config.security.http);
-            tokio::spawn(optional_apis::serve_http(
-                incoming,
-                Arc::clone(admin),
-                signposts,
-                http_closes.clone(),
-            ))
+            tokio::spawn(
+                optional_apis::serve_http(
+                    incoming,
+                    Arc::clone(admin),
+                    signposts,
+                    http_closes.clone(),
+                )
+                .boxed(),
+            )
         }
-        None => tokio::spawn(http_closes.clone().cancelled_owned()),
+        None => tokio::spawn(http_closes.clone().cancelled_owned().boxed()),
     };
 
     if let Some(((socket, _), listener)) = listeners.redis.zip(config.tables.redis.as_ref()) {
         enable_tcp_keepalive(&socket);
         let incoming = Incoming::new(socket, Arc::clone(&broker.slots.kafka), listener.security);
-        tasks.spawn(optional_apis::serve_redis(
-            incoming,
-            Arc::clone(broker),
-            listener.security,
-        ));
+        tasks.spawn(
+            optional_apis::serve_redis(incoming, Arc::clone(broker), listener.security).boxed(),
+        );
     }
 
     broker.spawn_tasks(&mut tasks);

@@ -1,6 +1,7 @@
 //! Finds out from the brokers' answers which of them share a bucket.
 
 use raftline_proto::ids::NodeId;
+use raftline_proto::ordering::CollectOrdered;
 use raftline_services::inquiry::survey::{BucketReport, Report, Search, SearchOutcome, Sighting};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -132,7 +133,7 @@ impl Answers {
             let shares = |other: &&NodeId| {
                 sighting.seen.contains(&other.0) && writers[*other].seen.contains(&node.0)
             };
-            let group: BTreeSet<NodeId> = writers.keys().filter(shares).copied().collect();
+            let group: BTreeSet<NodeId> = writers.keys().filter(shares).copied().collect_set();
 
             if group.len() > comparison.sharing.len() {
                 comparison.sharing = group;
@@ -141,7 +142,7 @@ impl Answers {
         comparison.apart = writers
             .into_keys()
             .filter(|node| !comparison.sharing.contains(node))
-            .collect();
+            .collect_set();
 
         let mut candidates = self
             .expected

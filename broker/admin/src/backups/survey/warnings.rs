@@ -4,6 +4,7 @@ use super::Verdict;
 use super::comparison::{Answers, Comparison};
 use raftline_proto::backups::{BackupSettings, BackupState, BucketId};
 use raftline_proto::ids::NodeId;
+use raftline_proto::ordering::CollectOrdered;
 use raftline_services::inquiry::survey::SearchOutcome;
 use raftline_services::tiering::guard::MARKER_ADVICE;
 use raftline_services::tiering::warnings::BucketWarning;
@@ -81,7 +82,7 @@ pub(super) fn of_buckets(
         .iter()
         .filter(is_unmarked)
         .copied()
-        .collect();
+        .collect_set();
     if !unmarked.is_empty() {
         let message = format!(
             "the bucket {} of {} lacks the cluster's marker, so it is another bucket or was emptied. Nothing is \
@@ -217,7 +218,7 @@ fn by_value(name: &str, values: &BTreeMap<&str, Vec<NodeId>>) -> String {
 
 fn urls(answers: &Answers, nodes: &BTreeSet<NodeId>) -> String {
     let buckets = answers.buckets().filter(|(node, _)| nodes.contains(node));
-    let urls: BTreeSet<&str> = buckets.map(|(_, bucket)| bucket.url.as_str()).collect();
+    let urls: BTreeSet<&str> = buckets.map(|(_, bucket)| bucket.url.as_str()).collect_set();
 
     Vec::from_iter(urls).join(" and ")
 }

@@ -3,11 +3,13 @@
 use super::{Action, Body, Done, ViewQuery, ViewResult, Viewer, done, listing, unavailable};
 use crate::json::{HttpError, JsonBody};
 use crate::limits::ROWS_MAX;
+use raftline_admin::blocking::spawn_blocking;
 use raftline_proto::access::{
     AccessRecord, Acl, Operation, PatternType, Permission, QuotaEntity, QuotaRate, ResourceType,
     ScramMechanism,
 };
 use raftline_proto::limits::SCRAM_ITERATIONS;
+use raftline_proto::ordering::CollectOrdered;
 use raftline_security::{Secret, random_bytes, scram};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -89,7 +91,7 @@ pub(super) async fn set_user(Action(viewer, query): Action, body: Body<NewPasswo
         changes.collect::<Vec<_>>()
     };
 
-    let changes = tokio::task::spawn_blocking(hash)
+    let changes = spawn_blocking(hash)
         .await
         .map_err(|error| unavailable(error.to_string()))?;
     apply(&viewer, &changes).await
@@ -167,7 +169,7 @@ pub(super) async fn quotas(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
         let entity: BTreeMap<_, _> = entity
             .parts()
             .map(|(kind, name)| (kind, name.name().map(str::to_owned)))
-            .collect();
+            .collect_map();
         QuotaRow {
             entity,
             key: kind.name(),

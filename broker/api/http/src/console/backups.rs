@@ -1,11 +1,14 @@
 //! Lists backups and uploads. The routes require `describe` on the cluster.
 
-use super::{Empty, ViewQuery, ViewResult, Viewer, list_view, listing, not_found};
+use super::{
+    Empty, ViewQuery, ViewResult, Viewer, list_view, listing, not_found, order_by_cached_key,
+};
 use crate::json::HttpError;
 use raftline_admin::OperationError;
 use raftline_admin::inspection::answer_cache::RecentAnswers;
 use raftline_admin::operations::backups as operations;
 use raftline_proto::backup_api as pb;
+use raftline_proto::ordering::{CollectOrdered, Order};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -96,7 +99,7 @@ pub(super) async fn list(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
     let (total, shown) = query.window(backups.iter().rev());
 
     let mut omissions = viewer.console.bucket.omissions.lock().await;
-    let listed: BTreeSet<&String> = backups.iter().map(|backup| &backup.id).collect();
+    let listed: BTreeSet<&String> = backups.iter().map(|backup| &backup.id).collect_set();
     omissions.retain(|id, _| listed.contains(id));
 
     let mut rows = Vec::new();
@@ -135,7 +138,7 @@ pub(super) async fn describe(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
 
     let mut topics: Vec<_> = backup.topics.iter().collect();
     topics.retain(|topic| topic.name.contains(&query.filter));
-    topics.sort_by_key(|topic| topic.left_out.is_empty());
+    topics.order_by_key(|topic| topic.left_out.is_empty());
 
     let (total, shown) = query.window(topics);
     let rows = shown.into_iter().map(|topic| BackupTopicRow {
@@ -168,7 +171,7 @@ pub(super) async fn uploads(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
     };
 
     topics.retain(|topic| topic.name.contains(&query.filter));
-    topics.sort_by_cached_key(|topic| first_error(topic).is_none());
+    order_by_cached_key(&mut topics, |topic| first_error(topic).is_none());
 
     let (total, shown) = query.window(topics);
     Ok(listing(shown.into_iter().map(upload_row), total))

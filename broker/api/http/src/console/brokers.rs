@@ -9,6 +9,7 @@ use crate::limits::{DRAIN_STEP_TIME, ROWS_MAX};
 use axum::Json;
 use raftline_proto::ids::{NodeId, PartitionIndex};
 use raftline_proto::metadata::PartitionRecord;
+use raftline_proto::ordering::CollectOrdered;
 use raftline_services::inquiry::Inquiry;
 use raftline_services::inquiry::documents::{BrokerConfig, ReplicaLogState};
 use raftline_shard::controller::broker_configs::{CORDONED_LOG_DIRS, LEADER_PRIORITY};
@@ -156,7 +157,7 @@ pub(super) async fn alter(
         .into_iter()
         .chain(priority)
         .map(|(name, value)| (name.to_owned(), value))
-        .collect();
+        .collect_map();
 
     let node = find_broker(&viewer, &query)?;
     viewer
@@ -173,7 +174,7 @@ pub(super) async fn moves(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
     let nodes: BTreeSet<NodeId> = shown
         .iter()
         .flat_map(|(.., record)| record.replicas.clone())
-        .collect();
+        .collect_set();
 
     let inquiry = Inquiry::Replicas(shown.iter().map(|(.., record)| record.group.0).collect());
     let logs = broker

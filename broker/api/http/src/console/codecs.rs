@@ -5,6 +5,7 @@ use crate::json::HttpError;
 use crate::limits::{CODEC_SOURCE_BYTES_MAX, CODECS_MAX};
 use axum::http::StatusCode;
 use parking_lot::Mutex;
+use raftline_admin::blocking::spawn_blocking;
 use raftline_codec::{Codec, Language};
 use raftline_proto::access::Operation;
 use raftline_proto::ids::SchemaId;
@@ -38,7 +39,7 @@ pub(super) async fn in_turn<T: Send + 'static>(
         .lock_owned()
         .await;
     let viewer = viewer.clone();
-    let job = tokio::task::spawn_blocking(move || {
+    let job = spawn_blocking(move || {
         let _turn = turn;
         work(&viewer)
     });

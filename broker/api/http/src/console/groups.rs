@@ -13,6 +13,7 @@ use raftline_coordinators::consumer_groups::types::{
 };
 use raftline_proto::access::{Operation, Resource};
 use raftline_proto::ids::GroupId;
+use raftline_proto::ordering::CollectOrdered;
 use raftline_services::audit::{self, AuditedChange, changes};
 use raftline_services::groups::router::{AllGroups, CoordinatorAnswer};
 use serde::Serialize;
@@ -216,7 +217,10 @@ pub(super) async fn group(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
         lag: lag.records,
         lag_gap: lag.gap,
         total,
-        topics: progress.keys().map(|(topic, _)| topic.clone()).collect(),
+        topics: progress
+            .keys()
+            .map(|(topic, _)| topic.clone())
+            .collect_set(),
         may_reset: viewer.may(Operation::Read, group),
         may_delete: viewer.may(Operation::Delete, group),
     };
@@ -448,7 +452,7 @@ pub(super) async fn committed(viewer: &Viewer, group: &str) -> Result<GroupProgr
                 progress(it.offset),
             )
         })
-        .collect())
+        .collect_map())
 }
 
 fn surveyed(all: &AllGroups) -> Vec<SurveyedGroup> {

@@ -9,6 +9,7 @@ use crate::limits::{
     LAG_AGE_MAX, LAG_GROUPS_AT_ONCE, LAG_GROUPS_MAX, LAG_OFFSETS_MAX, LAG_SURVEY_TIMEOUT,
 };
 use raftline_proto::access::{Operation, Resource};
+use raftline_proto::ordering::Order;
 use serde::Serialize;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -135,8 +136,8 @@ pub(super) fn sort<Row>(
 ) -> Result<(), HttpError> {
     match query.sort.trim_start_matches('-') {
         "" | "name" => {}
-        "members" => rows.sort_by_key(|row| figures(row).0),
-        "lag" => rows.sort_by_key(|row| figures(row).1),
+        "members" => rows.order_by_key(|row| figures(row).0),
+        "lag" => rows.order_by_key(|row| figures(row).1),
         _ => {
             return Err(HttpError::malformed(
                 "the parameter `sort` must be name, members or lag, with an optional leading minus sign",
@@ -153,7 +154,7 @@ pub(super) fn sort<Row>(
 
 /// Measures groups until a limit is reached, those with members first. Each partition's end is looked up only once.
 async fn measure(viewer: &Viewer, kind: GroupKind, mut all: Vec<SurveyedGroup>) -> LagSurvey {
-    all.sort_by_key(|it| it.members == 0);
+    all.order_by_key(|it| it.members == 0);
     all.truncate(LAG_GROUPS_MAX);
 
     let mut survey = LagSurvey::new();

@@ -12,6 +12,7 @@ use cluster::ViewerCluster;
 use logs::{LogReader, Logs};
 use raftline_proto::access::{Operation, Resource};
 use raftline_proto::ids::{Offset, PartitionIndex};
+use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::transactions::Isolation;
 use raftline_redrive::letter::{self, Origin};
 use raftline_redrive::progress::{self, LetterPartition, RedriveProgress};
@@ -186,7 +187,7 @@ pub(super) async fn redrive(
             .letters
             .iter()
             .map(|&(index, offset)| (PartitionIndex(index), Offset(offset)))
-            .collect(),
+            .collect_set(),
         trusted: Vec::new(),
         records_max: None,
     };

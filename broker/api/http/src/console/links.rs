@@ -3,6 +3,7 @@
 use super::{ViewQuery, ViewResult, Viewer, list_view, listing};
 use raftline_admin::operations::links::{DescribeLink, ListLinks};
 use raftline_proto::link_api::{self as pb, PartitionState};
+use raftline_proto::ordering::Order;
 use serde::Serialize;
 
 #[derive(Serialize)]
@@ -80,7 +81,7 @@ pub(super) async fn describe(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
                 .map(move |partition| (topic, partition))
         })
         .collect();
-    partitions.sort_by_key(|(_, partition)| {
+    partitions.order_by_key(|(_, partition)| {
         (
             partition.state() != PartitionState::Stopped,
             partition.problem.is_none(),

@@ -15,6 +15,7 @@ use bytes::Bytes;
 use raftline_proto::access::Operation;
 use raftline_proto::batch::{BatchError, BatchHeader, BatchView};
 use raftline_proto::ids::NodeId;
+use raftline_proto::ordering::{CollectOrdered, Order};
 use raftline_services::inquiry::{BrowseFrom, Inquiry, json_text};
 use rows::{MessageRow, RecordOutcome, Selection, Selector};
 use serde::Serialize;
@@ -128,7 +129,7 @@ pub(super) async fn search(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
         slice.add(scan);
     }
 
-    slice.scans.sort_by_key(|scan| scan.partition);
+    slice.scans.order_by_key(|scan| scan.partition);
     in_turn(viewer, move |_| json_text(&slice)).await
 }
 
@@ -187,7 +188,8 @@ fn parse_ranges(query: &ViewQuery) -> Result<BTreeMap<usize, Range<u64>>, HttpEr
     });
 
     let ranges = ranges
-        .collect::<Option<BTreeMap<_, _>>>()
+        .collect::<Option<Vec<_>>>()
+        .map(|all| all.into_iter().collect_map())
         .filter(|all| all.len() <= BROWSED_PARTITIONS_MAX);
     ranges.ok_or_else(|| {
         HttpError::malformed(format!(

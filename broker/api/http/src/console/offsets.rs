@@ -11,6 +11,7 @@ use raftline_coordinators::consumer_groups::types::{
 use raftline_proto::access::{Operation, Resource};
 use raftline_proto::ids::NodeId;
 use raftline_proto::metadata::PartitionRecord;
+use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::transactions::Isolation;
 use raftline_services::audit::changes;
 use raftline_services::inquiry::{BrowseFrom, Inquiry, json_text};
@@ -95,7 +96,7 @@ pub(super) async fn preview_reset(viewer: &Viewer, query: &ViewQuery) -> ViewRes
     let current = progress
         .into_iter()
         .filter_map(|(partition, it)| Some((partition, it.committed?)))
-        .collect();
+        .collect_map();
 
     plan_reset(viewer, query, current).await
 }
@@ -108,8 +109,8 @@ pub(super) async fn plan_reset(
 ) -> ViewResult {
     progress.retain(|(topic, _), _| viewer.may(Operation::Describe, Resource::topic(topic)));
     let names: BTreeSet<&str> = match &*query.topic {
-        "" => progress.keys().map(|(topic, _)| &**topic).collect(),
-        topic => [topic].into(),
+        "" => progress.keys().map(|(topic, _)| &**topic).collect_set(),
+        topic => [topic].into_iter().collect_set(),
     };
     let topics = names
         .into_iter()

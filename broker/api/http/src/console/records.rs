@@ -14,6 +14,7 @@ use raftline_admin::inspection::excerpts::Excerpt;
 use raftline_proto::access::{Operation, QuotaKind};
 use raftline_proto::batch::{BatchError, BatchHeader, BatchView, Codec, Record};
 use raftline_proto::ids::NodeId;
+use raftline_proto::ordering::CollectOrdered;
 use raftline_services::inquiry::{BrowseFrom, Inquiry, InquiryError};
 use serde::Serialize;
 use serde_json::value::{RawValue, to_raw_value};
@@ -100,7 +101,7 @@ pub(super) async fn records(viewer: &Viewer, query: &mut ViewQuery) -> ViewResul
         cursor = chosen
             .iter()
             .map(|(_, record)| (record.group.0, BrowseFrom::Offset(0)))
-            .collect();
+            .collect_map();
     }
 
     if !query.filter.is_empty() && matches!(beginning, BrowseFrom::Last(1..)) {
@@ -210,7 +211,8 @@ fn read_cursor(text: &str) -> Result<BTreeMap<u64, BrowseFrom>, HttpError> {
         Some((group.parse().ok()?, from))
     });
     places
-        .collect::<Option<_>>()
+        .collect::<Option<Vec<(u64, BrowseFrom)>>>()
+        .map(|all| all.into_iter().collect_map())
         .ok_or_else(|| HttpError::malformed("`cursor` must be a value from an earlier response"))
 }
 

@@ -11,6 +11,7 @@ use futures_util::future::join_all;
 use raftline_proto::access::{Operation, Resource};
 use raftline_proto::ids::GroupId;
 use raftline_proto::metadata::PartitionRecord;
+use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::shares::{Code, Description, Failure, LogPosition, Partition};
 use raftline_proto::transactions::Isolation;
 use raftline_services::inquiry::json_text;
@@ -160,7 +161,7 @@ pub(super) async fn describe(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
         rows: rows.collect(),
         total,
         members: members.collect(),
-        topics: statuses.iter().map(|it| it.topic.clone()).collect(),
+        topics: statuses.iter().map(|it| it.topic.clone()).collect_set(),
         backlog: backlog.records.or(backlog.gap.is_none().then_some(0)),
         backlog_gap: backlog.gap,
         dead_letter_topic: dead_letter_topic(viewer, &query.name),
@@ -182,7 +183,7 @@ pub(super) async fn preview_reset(viewer: &Viewer, query: &ViewQuery) -> ViewRes
     let current = statuses
         .iter()
         .map(|it| ((it.topic.clone(), it.partition.index), it.start_offset()))
-        .collect();
+        .collect_map();
 
     offsets::plan_reset(viewer, query, current).await
 }

@@ -9,6 +9,7 @@ use raftline_proto::access::{Operation, QuotaKind, Resource};
 use raftline_proto::etcdserverpb::{
     LeaseLeasesRequest, LeaseTimeToLiveRequest, RangeRequest, RangeResponse,
 };
+use raftline_proto::ordering::{CollectOrdered, Order};
 use raftline_proto::resp::reply::{RedisReply, decode_replies};
 use raftline_proto::resp::request::encode_command;
 use raftline_proto::table::UsageRequest;
@@ -119,7 +120,7 @@ pub(super) async fn list(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
     let sees_all = all.len() == count;
 
     all.retain(|(it, _)| it.name.contains(&query.filter));
-    all.sort_unstable_by_key(|(it, _)| &it.name);
+    all.order_by_key(|(it, _)| &it.name);
 
     let (total, shown) = query.window(all);
     let mut rows = Vec::new();
@@ -199,7 +200,7 @@ pub(super) async fn locks(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
         .await?
         .into_iter()
         .map(|id| (format!("{id:x}").into_bytes(), id))
-        .collect();
+        .collect_map();
 
     for it in &found.kvs {
         if let Some(at) = memchr::memrchr(b'/', &it.key)

@@ -1,10 +1,14 @@
 //! The console's topic list, and the creation, growth and deletion of topics.
 
-use super::{Action, Body, Done, ViewQuery, ViewResult, Viewer, VisibleTotal, done, list_view};
+use super::{
+    Action, Body, Done, ViewQuery, ViewResult, Viewer, VisibleTotal, done, list_view,
+    order_by_cached_key,
+};
 use crate::json::{HttpError, JsonBody};
 use crate::limits::USAGE_AGE_MAX;
 use raftline_admin::inspection::usage::TopicUsage;
 use raftline_proto::access::{Operation, Resource};
+use raftline_proto::ordering::Order;
 use raftline_proto::time::Monotonic;
 use raftline_services::inquiry::{Inquiry, json_text};
 use raftline_services::partitions::Writable;
@@ -93,17 +97,19 @@ pub(super) async fn list(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
             it.name.contains(&query.filter) && broker.admission.may_see_topic(context, &it.name)
         })
         .collect();
-    all.sort_unstable_by_key(|topic| &topic.name);
+    all.order_by_key(|topic| &topic.name);
 
     match query.sort.trim_start_matches('-') {
         "" | "name" => {}
-        "partitions" => all.sort_by_key(|topic| topic.partitions.len()),
-        "replication" => all.sort_by_key(|topic| topic.replication()),
-        "records" => all.sort_by_cached_key(|topic| records(topic)),
-        "size" => all.sort_by_cached_key(|topic| measured(topic).map(|it| it.bytes)),
+        "partitions" => all.order_by_key(|topic| topic.partitions.len()),
+        "replication" => all.order_by_key(|topic| topic.replication()),
+        "records" => order_by_cached_key(&mut all, |topic| records(topic)),
+        "size" => order_by_cached_key(&mut all, |topic| measured(topic).map(|it| it.bytes)),
         // Non-negative floats sort like their bits.
-        "rate" => all.sort_by_cached_key(|topic| measured(topic).map(|it| it.rate.to_bits())),
-        "cleanup" => all.sort_by_cached_key(|topic| config(viewer, topic, "cleanup.policy")),
+        "rate" => order_by_cached_key(&mut all, |topic| {
+            measured(topic).map(|it| it.rate.to_bits())
+        }),
+        "cleanup" => order_by_cached_key(&mut all, |topic| config(viewer, topic, "cleanup.policy")),
         _ => {
             return Err(HttpError::malformed(
                 "the parameter `sort` must be name, partitions, replication, records, size, rate or cleanup, with an \
@@ -115,7 +121,7 @@ pub(super) async fn list(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
     if query.sort.starts_with('-') {
         all.reverse();
     }
-    all.sort_by_key(|topic| topic.name.starts_with("__"));
+    all.order_by_key(|topic| topic.name.starts_with("__"));
 
     let (total, shown) = query.window(all);
     let mut rows = Vec::new();

@@ -5,6 +5,7 @@ use crate::json::HttpError;
 use raftline_coordinators::transactions::record::TransactionState;
 use raftline_coordinators::transactions::types::TransactionError;
 use raftline_proto::access::{Operation, Resource};
+use raftline_proto::ordering::Order;
 use raftline_proto::time::Timestamp;
 use raftline_services::transactions::Reach;
 use serde::Serialize;
@@ -63,7 +64,7 @@ pub(super) async fn list(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
     let sees_all = all.len() == count;
 
     all.retain(|it| it.id.contains(&query.filter));
-    all.sort_by_key(|it| !it.state.is_open());
+    all.order_by_key(|it| !it.state.is_open());
 
     let (total, shown) = query.window(all);
     let rows = shown.into_iter().map(|it| TransactionRow {

@@ -6,6 +6,7 @@ use super::{ViewQuery, ViewResult, Viewer, VisibleTotal, list_view, listing, not
 use raftline_config::security::AclMode;
 use raftline_proto::access::{Operation, Resource};
 use raftline_proto::ids::{NodeId, SchemaId};
+use raftline_proto::ordering::CollectOrdered;
 use raftline_services::admission::subjects::subject_resource;
 use raftline_services::inquiry::documents::ReplicaLogState;
 use raftline_services::inquiry::{Inquiry, json_text};
@@ -120,7 +121,7 @@ pub(super) async fn partitions(viewer: &Viewer, query: &ViewQuery) -> ViewResult
     let nodes: BTreeSet<NodeId> = shown
         .iter()
         .flat_map(|(_, record)| record.replicas.clone())
-        .collect();
+        .collect_set();
 
     let groups: Vec<_> = shown.iter().map(|(_, record)| record.group.0).collect();
     let inquiry = Inquiry::Replicas(groups.clone());

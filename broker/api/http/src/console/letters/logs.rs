@@ -4,6 +4,7 @@ use crate::console::{Viewer, not_found, offsets, unavailable};
 use crate::json::HttpError;
 use crate::limits::{REDRIVE_READ_BYTES_MAX, REDRIVE_RETRIES_MAX, REDRIVE_RETRY_PAUSE};
 use bytes::Bytes;
+use raftline_admin::blocking::spawn_blocking;
 use raftline_admin::inspection::excerpts::Excerpt;
 use raftline_proto::access::{Operation, QuotaKind, Resource};
 use raftline_proto::batch::{BatchError, BatchView};
@@ -192,7 +193,7 @@ impl Logs {
         let mut page = LogReader::new(&reader.partition, from..reader.unread.end);
         let budget = self.bytes_left.load(Relaxed);
         let turn = Arc::clone(&console.decompression_lock).lock_owned().await;
-        let decoding = tokio::task::spawn_blocking(move || {
+        let decoding = spawn_blocking(move || {
             let _turn = turn;
             page.decode(&batches, budget)
                 .map(|bytes_left| (page, bytes_left))
