@@ -20,6 +20,7 @@ use raftline_identity::Identity;
 use raftline_peer::Peers;
 use raftline_proto::ids::{NodeId, Term};
 use raftline_proto::metadata::PartitionRecord;
+use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::time::Monotonic;
 use raftline_shard::types::ServedBy;
 use std::collections::BTreeSet;
@@ -96,7 +97,7 @@ impl BrokerLiveness {
         let own = self.identity.node();
         let view = &self.view;
         let image = self.view.image();
-        let brokers: BTreeSet<NodeId> = image.brokers.keys().copied().collect();
+        let brokers: BTreeSet<NodeId> = image.brokers.keys().copied().collect_set();
         let fenced = timed_out(&brokers, self.session_timeout, |node| {
             if node == own {
                 Duration::ZERO
@@ -282,7 +283,7 @@ fn timed_out(
         .iter()
         .copied()
         .filter(|node| silence(*node) >= session_timeout)
-        .collect();
+        .collect_set();
     if lapsed.len() * 2 < brokers.len() {
         lapsed
     } else {

@@ -169,15 +169,38 @@ impl Forwarder {
         nodes: impl IntoIterator<Item = NodeId>,
         inquiry: &Inquiry,
     ) -> BTreeMap<NodeId, Result<T, InquiryError>> {
+        let nodes: Vec<NodeId> = nodes.into_iter().collect();
+
+        let mut answers = BTreeMap::new();
+        for (node, text) in self.answer_texts(nodes, inquiry).await {
+            let answer = text.and_then(|text| {
+                serde_json::from_str::<T>(&text).map_err(|_| InquiryError::Unsupported)
+            });
+            answers.insert(node, answer);
+        }
+
+        answers
+    }
+
+    /// The part of [`Self::inquire_all`] that does not depend on the type of the answers.
+    async fn answer_texts(
+        &self,
+        nodes: Vec<NodeId>,
+        inquiry: &Inquiry,
+    ) -> Vec<(NodeId, Result<String, InquiryError>)> {
         let mut requests = Vec::new();
         for node in nodes {
             requests.push(async move {
-                let answer = self.inquire(node, inquiry.clone()).await;
-                (node, answer.map(|(answer, _)| answer))
+                let asked = self.send_inquiry(node, inquiry.clone());
+                let text = match tokio::time::timeout(inquiry.timeout(), asked).await {
+                    Ok(answer) => answer.map(|(text, _)| text),
+                    Err(_) => Err(InquiryError::TimedOut),
+                };
+                (node, text)
             });
         }
 
-        join_all(requests).await.into_iter().collect()
+        join_all(requests).await
     }
 
     /// Sends a query whose answer is a `Result` in JSON.

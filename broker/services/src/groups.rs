@@ -23,6 +23,7 @@ use raftline_machines::machine::Freshness;
 use raftline_peer::forwarding::CoordinatedGroups;
 use raftline_proto::ids::{GroupId, NodeId};
 use raftline_proto::metadata::PartitionRecord;
+use raftline_proto::ordering::Order;
 use raftline_shard::controller::internal_topics::GROUPS;
 use raftline_shard::image::TopicImage;
 use std::sync::Arc;
@@ -162,7 +163,7 @@ impl GroupCoordinators {
 
         found
             .groups
-            .sort_by(|left, right| left.group.cmp(&right.group));
+            .order_by(|left, right| left.group.cmp(&right.group));
         (found, refused)
     }
 

@@ -26,6 +26,7 @@ use raftline_machines::progress::Activity;
 use raftline_machines::runtime::Ticket;
 use raftline_peer::machine_stream::Unanswered;
 use raftline_proto::ids::{GroupId, NodeId, PartitionIndex, TopicId};
+use raftline_proto::ordering::CollectOrdered;
 use raftline_raft::types::Role;
 use raftline_shard::image::{MetadataImage, TopicImage, Topics};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -234,7 +235,7 @@ where
             .iter()
             .filter(|(_, machine)| filter(&mut machine.status.lock()));
 
-        accepted.map(|(group, _)| *group).collect()
+        accepted.map(|(group, _)| *group).collect_set()
     }
 
     /// Sends a request to a partition's machine on this broker, before the returned future is polled.

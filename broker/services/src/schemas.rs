@@ -32,6 +32,7 @@ use raftline_engine::threads::controller::{Reason, Refused};
 use raftline_engine::view::NodeView;
 use raftline_proto::ids::SchemaId;
 use raftline_proto::metadata::{Schema, SchemaReference};
+use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::time::Monotonic;
 use raftline_schemas::avro::resolve_references;
 use raftline_schemas::{Language, ParsedSchema, Reference, SchemaError, Validation, protobuf};
@@ -344,7 +345,7 @@ impl SchemaRegistry {
         let judged = scopes
             .iter()
             .map(|name| ((*name).to_owned(), subject_of(schemas, name)))
-            .collect();
+            .collect_map();
 
         self.cluster
             .execute(
@@ -439,7 +440,7 @@ pub fn versions(
     let found: BTreeMap<u32, SubjectVersion> = found
         .filter(|(_, version)| deleted.admits(version))
         .map(|(number, version)| (*number, *version))
-        .collect();
+        .collect_map();
 
     if found.is_empty() {
         Err(SchemaRefusal::SubjectNotFound(subject.to_owned()))

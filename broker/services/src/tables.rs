@@ -37,6 +37,7 @@ use futures_util::future::BoxFuture;
 use raftline_engine::telemetry::counters::Count;
 use raftline_machines::machine::RuntimeConfig;
 use raftline_proto::ids::{GroupId, NodeId};
+use raftline_proto::ordering::Order;
 use raftline_proto::table::{Usage, UsageRequest};
 use raftline_proto::time::Monotonic;
 use raftline_shard::image::TopicImage;
@@ -299,7 +300,7 @@ impl Tables {
         }
 
         let mut usages: Vec<_> = usages.into_iter().collect();
-        usages.sort_by_key(|(_, usage)| std::cmp::Reverse(usage.bytes));
+        usages.order_by_key(|(_, usage)| std::cmp::Reverse(usage.bytes));
         usages
     }
 

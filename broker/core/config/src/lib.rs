@@ -26,6 +26,7 @@ use raftline_coordinators::transactions::limits::TransactionsConfig;
 use raftline_identity::CopyPolicy;
 use raftline_proto::ids::NodeId;
 use raftline_proto::limits::{PARTITIONS_MAX, REPLICAS_MAX, VOTERS_MAX};
+use raftline_proto::ordering::CollectOrdered;
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -372,7 +373,9 @@ fn resolve(values: &Values, cores: usize) -> Result<Config, ConfigError> {
     let peers = match peers {
         Some(peers) => peers,
         None if !join.is_empty() => BTreeMap::new(),
-        None => BTreeMap::from([(node, advertise_grpc.clone().unwrap_or_else(|| grpc.clone()))]),
+        None => [(node, advertise_grpc.clone().unwrap_or_else(|| grpc.clone()))]
+            .into_iter()
+            .collect_map(),
     };
 
     let default_shards = u64::try_from(if cores <= 2 { 1 } else { cores }).unwrap_or(1);

@@ -2,6 +2,7 @@
 
 use super::sources::{Origin, Values};
 use super::units::option_number;
+use raftline_proto::ordering::Order;
 use std::collections::BTreeMap;
 
 impl Values {
@@ -19,7 +20,7 @@ impl Values {
 
             let texts = value.iter().flat_map(|value| &value.texts);
             let mut items: Vec<String> = texts.flat_map(|text| normalized(name, text)).collect();
-            items.sort_unstable();
+            items.order();
             options.insert(name.to_owned(), items.join(";"));
         }
 

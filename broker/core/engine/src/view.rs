@@ -9,6 +9,7 @@ pub(crate) mod reports;
 pub mod window;
 
 use raftline_executor::readmission::WaitingLog;
+use raftline_proto::ordering::CollectOrdered;
 use raftline_raft::types::Alarm;
 use raftline_shard::types::ShardAlarm;
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
@@ -331,7 +332,7 @@ impl NodeView {
         let image = self.image();
         if leaderships.heard_count() > 2 * image.topics.partition_count() + ANNOUNCED_KEPT_MIN {
             let partitions = image.topics.iter().flat_map(|topic| &topic.partitions);
-            leaderships.retain_heard(&partitions.map(|partition| partition.group).collect());
+            leaderships.retain_heard(&partitions.map(|partition| partition.group).collect_set());
         }
 
         true
@@ -359,7 +360,7 @@ impl NodeView {
             Reachability::Up { epoch: visit } => Some((*node, *visit)),
             Reachability::Down { .. } => None,
         });
-        up.collect()
+        up.collect_map()
     }
 
     /// Returns a group's name as `topic/partition`. This searches all topics, so use it only for log lines.
@@ -513,7 +514,7 @@ impl NodeView {
     /// Returns all reachable peers.
     #[must_use]
     pub fn alive(&self) -> BTreeSet<NodeId> {
-        self.peer_epochs().into_keys().collect()
+        self.peer_epochs().into_keys().collect_set()
     }
 
     /// Returns how long the peer has been unreachable, or zero if it is up. Time before `started` is not counted, so a

@@ -5,6 +5,7 @@ use raftline_proto::ids::{
     EntryId, GroupId, HardState, Index, Membership, NodeId, Offset, Position, Term,
 };
 use raftline_proto::metadata::PartitionRecord;
+use raftline_proto::ordering::CollectOrdered;
 use raftline_raft::types::Role;
 use raftline_shard::image::MetadataImage;
 use raftline_shard::types::ReplicaDescription;
@@ -67,12 +68,12 @@ impl ReplicaTerms {
     /// Returns the Raft groups in which the broker that sent these terms can vote.
     #[must_use]
     pub fn voting(&self) -> BTreeSet<GroupId> {
-        let abstaining: BTreeSet<&GroupId> = self.abstaining.iter().collect();
+        let abstaining: BTreeSet<&GroupId> = self.abstaining.iter().collect_set();
         self.terms
             .iter()
             .map(|(group, _)| *group)
             .filter(|group| !abstaining.contains(group))
-            .collect()
+            .collect_set()
     }
 
     /// Adds one replica's term and log end to the answer that broker `own` sends to a peer that has lost its saved
@@ -334,7 +335,7 @@ impl Unknown {
         let unknown = groups
             .iter()
             .filter(|(_, state)| state.hard_state == GroupState::VOTES_UNKNOWN);
-        Some(unknown.map(|(group, _)| *group).collect::<BTreeSet<_>>())
+        Some(unknown.map(|(group, _)| *group).collect_set())
             .filter(|it| !it.is_empty())
             .map(Self::Terms)
     }
@@ -387,7 +388,7 @@ impl Readmission<'_> {
         let states = partitions(image)
             .filter(is_unknown)
             .map(|it| (it.group, self.state_of(it, disk, &dir_of(it.group))));
-        let mut groups: BTreeMap<GroupId, GroupState> = states.collect();
+        let mut groups: BTreeMap<GroupId, GroupState> = states.collect_map();
 
         if shard == 0 && *unknown == Unknown::Groups {
             let term = survey.highest(GroupId::COORDINATOR).next();

@@ -27,6 +27,7 @@ use raftline_proto::ids::{
 use raftline_proto::limits::TERM_MAX;
 use raftline_proto::links::LinkPhase;
 use raftline_proto::metadata::{HistoryStamp, PartitionRecord, ReplicaChanges, Setback};
+use raftline_proto::ordering::{CollectOrdered, Order};
 use raftline_proto::time::Timestamp;
 use raftline_shard::controller::apply::apply;
 use raftline_shard::controller::recovery::unused_producer_id;
@@ -239,7 +240,7 @@ impl Restore {
         let nodes = backups
             .iter()
             .map(|(node, backup)| (*node, backup.shards))
-            .collect();
+            .collect_map();
 
         let (
             log,
@@ -262,7 +263,7 @@ impl Restore {
             .iter()
             .map(|topic| TopicImage::clone(topic))
             .collect();
-        topics.sort_by(|left, right| left.name.cmp(&right.name));
+        topics.order_by(|left, right| left.name.cmp(&right.name));
 
         for mut topic in topics {
             let hosts = eligible_nodes(&old, &topic, &nodes);
@@ -347,7 +348,7 @@ impl Restore {
                 &self.cluster_name,
                 Incarnation(rand::random()),
             )?;
-            identity.configure_members(self.nodes.keys().copied().collect())?;
+            identity.configure_members(self.nodes.keys().copied().collect_set())?;
             self.image
                 .cluster
                 .iter()
@@ -419,8 +420,9 @@ impl Restore {
         let snapshot = snapshots::parts(&self.image)
             .into_iter()
             .map(EntryBody::Snapshot);
-        let mut states =
-            BTreeMap::from([(GroupId::COORDINATOR, commit(metadata, Term(1), snapshot)?)]);
+        let mut states = [(GroupId::COORDINATOR, commit(metadata, Term(1), snapshot)?)]
+            .into_iter()
+            .collect_map();
 
         for RestoredPartition { record, source, .. } in self
             .partitions
@@ -476,7 +478,7 @@ impl Restore {
                 .extract_if(.., |group, _| {
                     group.0 % u64::from(shards) == u64::from(shard)
                 })
-                .collect();
+                .collect_map();
             let replacement = StateReplacement {
                 groups,
                 ..StateReplacement::default()

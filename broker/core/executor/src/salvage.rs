@@ -11,6 +11,7 @@ use raftline_proto::batch::{Attributes, BatchHeader};
 use raftline_proto::entry::{EntryBody, EntryHeader, EntryInfo, EntryKind, HEADER_BYTES};
 use raftline_proto::ids::{EntryId, GroupId, Index, NodeId, Offset, Position, Term};
 use raftline_proto::limits::{BATCH_RECORDS_MAX, GAP_OFFSETS_MAX};
+use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::time::Timestamp;
 use raftline_storage::salvage::{Fragment, LogBuilder, Remains};
 use raftline_storage::{Disk, GroupState};
@@ -93,8 +94,10 @@ impl Salvage {
             .iter()
             .filter(|copy| copy.remains.is_truncated(copy.state.map(|it| it.floor)))
             .partition(|copy| copy.remains.end == end);
-        let disks: BTreeMap<NodeId, D> =
-            copies.iter().map(|it| (it.node, it.disk.clone())).collect();
+        let disks: BTreeMap<NodeId, D> = copies
+            .iter()
+            .map(|it| (it.node, it.disk.clone()))
+            .collect_map();
 
         let mut salvage = Self {
             node: newest.node,
@@ -137,7 +140,7 @@ impl Salvage {
             .iter()
             .map(|piece| piece.node)
             .chain([self.node])
-            .collect()
+            .collect_set()
     }
 
     /// Returns the offsets of the intact records that are left out, because their transaction may have been aborted.

@@ -8,6 +8,7 @@
 
 use raftline_identity::CopyPolicy;
 use raftline_proto::ids::{GroupId, Position, Term};
+use raftline_proto::ordering::CollectOrdered;
 use raftline_storage::journal::Replayed;
 use raftline_storage::{Disk, FloorsFile, STATE_REBUILD_ADVICE, StateError, StateFile, logs_dir};
 use std::collections::BTreeSet;
@@ -279,7 +280,7 @@ pub(crate) fn torn_logs<D: Disk>(replayed: Replayed, state: &StateFile<D>) -> BT
         .groups()
         .map(|(group, _)| group)
         .filter(|_| is_torn)
-        .collect()
+        .collect_set()
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use raftline_proto::ids::{GroupId, Index};
+use raftline_proto::ordering::CollectOrdered;
 use raftline_shard::types::{Event, FailureCause, RepairOutcome};
 use raftline_storage::{Disk, GROUPS_UNKNOWN, GroupState, LazyWrites, StateFile};
 
@@ -29,7 +30,7 @@ impl VoteRecovery {
             .groups()
             .filter(|(_, state)| state.hard_state == GroupState::VOTES_UNKNOWN);
         Self {
-            groups: unknown.map(|(group, _)| (group, false)).collect(),
+            groups: unknown.map(|(group, _)| (group, false)).collect_map(),
             followed: None,
         }
     }

@@ -36,6 +36,7 @@
 
 use super::{IdentityError, StartStamp, io_error};
 use raftline_proto::ids::{BootId, ClusterId, Incarnation, Index, NodeId, Term};
+use raftline_proto::ordering::CollectOrdered;
 use raftline_shard::config::Joined;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -182,7 +183,7 @@ pub(crate) fn read(directory: &Path) -> Result<Option<LoadedIdentity>, IdentityE
 /// recognised by identity format 1, which has no start count.
 pub fn first_release_peers(directory: &Path) -> Option<BTreeSet<NodeId>> {
     let facts = read(directory).ok()??.facts;
-    (facts.starts == 0).then(|| facts.peers.into_keys().collect())
+    (facts.starts == 0).then(|| facts.peers.into_keys().collect_set())
 }
 
 /// Repairs a corrupt identity file by finding the one bit whose inversion makes its checksum match. CRC-32 gives each
@@ -321,9 +322,9 @@ fn encode(facts: &IdentityRecord, birth: &FileId) -> Vec<u8> {
         witnessed: facts.has_rollback_marker,
         inode: Some(birth.inode.clone()),
         born: birth.born.clone(),
-        addresses: addresses.collect(),
-        peers: peers.collect(),
-        peer_starts: peer_starts.collect(),
+        addresses: addresses.collect_map(),
+        peers: peers.collect_map(),
+        peer_starts: peer_starts.collect_map(),
     };
     let body = toml::to_string(&layout).expect("texts and numbers are always TOML");
 
@@ -457,8 +458,8 @@ fn decode(bytes: &[u8]) -> Result<(IdentityRecord, Option<FileId>), DecodeError>
         cluster_name: layout.cluster_name,
         cluster_id,
         feature_level: layout.feature_level.unwrap_or(1),
-        members: layout.members.into_iter().map(NodeId).collect(),
-        gone: layout.gone.into_iter().map(NodeId).collect(),
+        members: layout.members.into_iter().map(NodeId).collect_set(),
+        gone: layout.gone.into_iter().map(NodeId).collect_set(),
         addresses: addresses.collect::<Result<_, DecodeError>>()?,
         disks_through: Index(layout.disks_through),
         joined: layout.joined.map(|[term, applied]| Joined {

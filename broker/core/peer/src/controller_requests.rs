@@ -8,6 +8,7 @@ use raftline_proto::ids::{
     Incarnation, Index, NodeId, Offset, PartitionIndex, ProducerId, SchemaId, Term, TopicId,
 };
 use raftline_proto::metadata::{BrokerRecord, MetadataRecord};
+use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::payload::{decode_metadata, encode_metadata};
 use raftline_proto::peer as pb;
 use raftline_proto::peer::coordinate_reply::Outcome;
@@ -37,7 +38,7 @@ pub(crate) fn decode_broker(broker: pb::RegisterBroker) -> BrokerRecord {
         grpc_address: broker.grpc_address,
         kafka: broker.kafka_listeners,
         rack: broker.rack,
-        machines: broker.machines.into_iter().collect(),
+        machines: broker.machines.into_iter().collect_set(),
     }
 }
 
@@ -451,7 +452,7 @@ fn set_and_reset(
 fn changes(set: BTreeMap<String, String>, reset: Vec<String>) -> BTreeMap<String, Option<String>> {
     let set = set.into_iter().map(|(name, value)| (name, Some(value)));
     set.chain(reset.into_iter().map(|name| (name, None)))
-        .collect()
+        .collect_map()
 }
 
 /// Converts the metadata group's term and index at which a broker joined to protobuf.

@@ -16,6 +16,7 @@ use raftline_proto::api::broker_client::BrokerClient;
 use raftline_proto::ids::{EntryId, GroupId, Index, Membership, NodeId, Offset, Term};
 use raftline_proto::limits::MESSAGE_BYTES_MAX;
 use raftline_proto::metadata::BrokerRecord;
+use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::peer as pb;
 use raftline_proto::peer::forwarding_client::ForwardingClient;
 use raftline_proto::peer::peer_client::PeerClient;
@@ -397,7 +398,7 @@ impl RemoteBroker {
                 .into_inner();
 
             Ok(Members {
-                founders: reply.founders.into_iter().map(NodeId).collect(),
+                founders: reply.founders.into_iter().map(NodeId).collect_set(),
                 brokers: reply
                     .brokers
                     .into_iter()

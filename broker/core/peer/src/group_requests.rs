@@ -8,6 +8,7 @@ use raftline_coordinators::consumer_groups::types::{
     OffsetDelete, OffsetFetch, PartitionOutcome, TopicFilter, TopicPartition,
 };
 use raftline_proto::ids::NodeId;
+use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::peer as pb;
 use raftline_proto::peer::consumer_group_reply::Reply;
 use raftline_proto::peer::consumer_group_request::Request;
@@ -408,8 +409,13 @@ fn assignment(assignment: Assignment) -> pb::Assignment {
 fn assigned(assignment: pb::Assignment) -> Assignment {
     let topics = assignment.topics.into_iter();
     topics
-        .map(|assigned| (assigned.topic, assigned.partitions.into_iter().collect()))
-        .collect()
+        .map(|assigned| {
+            (
+                assigned.topic,
+                assigned.partitions.into_iter().collect_set(),
+            )
+        })
+        .collect_map()
 }
 
 fn partition(named: TopicPartition) -> pb::TopicPartition {

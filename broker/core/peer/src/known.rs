@@ -5,6 +5,7 @@ use super::outbox::PeerQueues;
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use raftline_proto::ids::{Incarnation, NodeId};
+use raftline_proto::ordering::CollectOrdered;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tokio::sync::Notify;
@@ -88,7 +89,7 @@ impl KnownPeers {
         let others = addresses.iter().filter(|(node, _)| **node != own);
         let peers: Map = others
             .map(|(node, address)| (*node, KnownPeer::new(address, Some(address.clone()))))
-            .collect();
+            .collect_map();
         Arc::new(Self {
             own,
             peers: ArcSwap::from_pointee(peers),

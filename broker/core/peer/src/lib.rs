@@ -45,6 +45,7 @@ use raftline_engine::threads::heartbeat::{HeartbeatEvent, HeartbeatSender};
 use raftline_engine::view::NodeView;
 use raftline_identity::{Identity, IdentityError};
 use raftline_proto::ids::{BootId, NodeId};
+use raftline_proto::ordering::CollectOrdered;
 use raftline_shard::controller::snapshots;
 use raftline_shard::image::MetadataImage;
 use std::collections::{BTreeMap, BTreeSet};
@@ -256,7 +257,7 @@ impl Peers {
         known
             .iter()
             .map(|(node, peer)| (*node, (peer.address(), peer.state.lock().clone())))
-            .collect()
+            .collect_map()
     }
 
     /// Returns the bytes queued for each peer.
@@ -295,7 +296,7 @@ impl Peers {
             .iter()
             .filter(|(_, peer)| peer.state.lock().process_gone)
             .map(|(node, _)| *node)
-            .collect()
+            .collect_set()
     }
 
     /// Returns whether any peer has accepted this node's handshake since the process started.
@@ -515,7 +516,7 @@ impl SharedPeers {
         let addresses = addresses
             .map(|broker| (broker.node, broker.grpc_address.clone()))
             .chain(self.vacancies.addresses())
-            .collect();
+            .collect_map();
         let shared = Arc::clone(self);
         let kept =
             tokio::task::spawn_blocking(move || shared.local.identity.save_addresses(addresses))

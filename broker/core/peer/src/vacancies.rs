@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use raftline_config::security::PeerProtocol;
 use raftline_engine::view::NodeView;
 use raftline_proto::ids::{Incarnation, NodeId};
+use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::peer::peer_frame::Frame;
 use raftline_proto::peer::{Hello, PeerFrame};
 use raftline_shard::image::MetadataImage;
@@ -55,7 +56,7 @@ impl Vacancies {
         vacancies
             .iter()
             .map(|(node, vacancy)| (*node, vacancy.address.clone()))
-            .collect()
+            .collect_map()
     }
 
     /// Forgets the brokers whose address another broker has taken, and the old vacancies that no partition waits for.

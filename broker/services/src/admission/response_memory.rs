@@ -18,6 +18,7 @@ use crate::limits::{
 use bytes::Bytes;
 use futures_util::task::AtomicWaker;
 use parking_lot::Mutex;
+use raftline_proto::ordering::Order;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -183,7 +184,7 @@ impl ResponseBudget {
         }
         drop(ledger);
 
-        stalled.sort_by_key(|(held, _)| Reverse(*held));
+        stalled.order_by_key(|(held, _)| Reverse(*held));
         let mut addresses = Vec::new();
         for (held, account) in stalled {
             if missing > 0 && !account.evicted.swap(true, Ordering::AcqRel) {

@@ -4,6 +4,7 @@ use super::{Cluster, TopicError};
 use futures_util::future::BoxFuture;
 use raftline_engine::threads::controller::{Reason, Refused};
 use raftline_proto::ids::NodeId;
+use raftline_proto::ordering::CollectOrdered;
 use raftline_shard::controller::broker_configs::{BROKER_CONFIG_KEYS, CORDONED_LOG_DIRS};
 use raftline_shard::controller::group_configs::known_keys;
 use raftline_shard::limits::{MOVES_LEVEL, SHARES_LEVEL, TOPIC_DEFAULTS_LEVEL};
@@ -82,7 +83,7 @@ impl Cluster {
             .configs_set(owner)
             .into_keys()
             .map(|name| (name, None))
-            .collect();
+            .collect_map();
         configs.extend(wanted);
         self.change_configs(owner, configs, validate_only).await
     }

@@ -2,6 +2,7 @@
 //! Warns of the options and configs whose values are capped.
 
 use super::{Cluster, NewTopicDefaults};
+use raftline_proto::ordering::CollectOrdered;
 use raftline_shard::controller::internal_topics::is_internal;
 use raftline_shard::image::TopicImage;
 use raftline_shard::limits::FALLBACKS_LEVEL;
@@ -142,7 +143,7 @@ impl Cluster {
 
 /// Logs the options whose values are capped.
 pub(super) fn log_capped_options(options: &NewTopicDefaults) {
-    for warning in capped::warnings(&options.configs.entries().collect(), usize::MAX) {
+    for warning in capped::warnings(&options.configs.entries().collect_map(), usize::MAX) {
         tracing::warn!("this broker's default for {warning}");
     }
 }

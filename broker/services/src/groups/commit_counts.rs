@@ -2,6 +2,7 @@
 
 use parking_lot::Mutex;
 use raftline_coordinators::consumer_groups::types::GroupListing;
+use raftline_proto::ordering::Order;
 use std::cmp::Reverse;
 use std::collections::{HashMap, HashSet};
 
@@ -44,7 +45,7 @@ impl Commits {
         };
 
         // The sort is stable, so ties stay in name order.
-        ranked.sort_by_key(|(commits, _)| Reverse(*commits));
+        ranked.order_by_key(|(commits, _)| Reverse(*commits));
 
         // A client can name its group like the aggregate series, and a duplicate series would invalidate the whole
         // scrape.
@@ -53,7 +54,7 @@ impl Commits {
             .map(|(_, group)| group)
             .partition(|it| it.group == sum_name);
         others.extend(busiest.drain(count.min(busiest.len())..));
-        busiest.sort_by(|one, other| one.group.cmp(&other.group));
+        busiest.order_by(|one, other| one.group.cmp(&other.group));
         (busiest, others)
     }
 }

@@ -3,6 +3,7 @@
 use super::backups::Packed;
 use raftline_balancer::report::{LoadReport, ReplicaLoad, SlotLoad, Traffic, Usage};
 use raftline_proto::ids::{GroupId, NodeId};
+use raftline_proto::ordering::CollectOrdered;
 use serde::{Deserialize, Serialize};
 
 /// A query of the balancer. Each answer is a `Result` whose error is a `OperationError`. All variants but the first
@@ -86,7 +87,7 @@ impl From<LoadAnswer> for LoadReport {
         Self {
             version: answer.version,
             process: answer.process,
-            alive: answer.alive.into_iter().map(NodeId).collect(),
+            alive: answer.alive.into_iter().map(NodeId).collect_set(),
             disk: usage(answer.disk),
             memory: usage(answer.memory),
             replicas: answer.replicas.into_iter().map(replica).collect(),

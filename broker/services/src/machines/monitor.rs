@@ -7,6 +7,7 @@ use raftline_machines::footprint::Footprint;
 use raftline_machines::progress::{Activity, Progress};
 use raftline_machines::runtime::LoadProgress;
 use raftline_proto::ids::{GroupId, Index, Offset};
+use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::time::Monotonic;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
@@ -84,7 +85,7 @@ impl MachineMonitor {
         statuses
             .iter()
             .filter_map(|(group, status)| Some((*group, status.upgrade()?.lock().problem(now)?)))
-            .collect()
+            .collect_map()
     }
 
     /// Returns the Raft groups whose machine is stopped, as `MachineStatus::is_stopped` defines it.
@@ -93,7 +94,7 @@ impl MachineMonitor {
             .into_iter()
             .filter(|(_, is_stopped)| *is_stopped)
             .map(|(group, _)| group)
-            .collect()
+            .collect_set()
     }
 
     /// Returns the progress of the machines that are stopped because they are loading.
@@ -101,7 +102,7 @@ impl MachineMonitor {
         self.read_each(|status| status.long_load(now))
             .into_iter()
             .filter_map(|(group, progress)| Some((group, progress?)))
-            .collect()
+            .collect_map()
     }
 
     /// Returns the progress of a partition's machine if it is loading, however briefly, or lacks records below `end`.
@@ -154,7 +155,7 @@ impl MachineMonitor {
     pub fn footprints(&self) -> BTreeMap<GroupId, Footprint> {
         self.read_each(|status| status.footprint)
             .into_iter()
-            .collect()
+            .collect_map()
     }
 
     fn read_each<T>(&self, read: impl Fn(&mut MachineStatus) -> T) -> Vec<(GroupId, T)> {

@@ -12,6 +12,7 @@ use raftline_coordinators::consumer_groups::types::{GroupError, GroupRequest, Of
 use raftline_coordinators::shares::limits::STALL_TIME_MIN;
 use raftline_proto::batch::{BatchHeader, BatchView, record_count};
 use raftline_proto::ids::GroupId;
+use raftline_proto::ordering::Order;
 use raftline_proto::shares::call::Call;
 use raftline_proto::shares::listings::Listing;
 use raftline_proto::shares::reply::Response;
@@ -224,7 +225,7 @@ impl ShareGroups {
                 .await;
             let mut statuses: Vec<_> = found.into_iter().flatten().collect();
 
-            statuses.sort_by(|one, other| {
+            statuses.order_by(|one, other| {
                 (&one.topic, one.partition.index).cmp(&(&other.topic, other.partition.index))
             });
             statuses
@@ -487,7 +488,7 @@ impl ShareGroups {
             groups.extend(listings.groups);
         }
 
-        groups.sort_by(|one, other| one.group.cmp(&other.group));
+        groups.order_by(|one, other| one.group.cmp(&other.group));
         Ok(groups)
     }
 }

@@ -9,6 +9,7 @@ use raftline_common::log_fields::milliseconds;
 use raftline_common::log_limit::LogLimit;
 use raftline_machines::machine::Freshness;
 use raftline_proto::ids::{GroupId, PartitionIndex};
+use raftline_proto::ordering::Order;
 use raftline_proto::time::Monotonic;
 use raftline_shard::image::TopicImage;
 use raftline_shard::topic_configs::regions::Split;
@@ -89,7 +90,7 @@ impl Tables {
         let mut running = self.regions.machines.running();
         let mut last = None;
         running.retain(|(_, group)| self.leader(*group) == Some(self.regions.own));
-        running.sort();
+        running.order();
 
         let region = |(name, group): (String, GroupId)| {
             last = self.redis_table(&name, last.as_ref()).ok();

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use raftline_config::{BucketLocation, BucketOptions};
 use raftline_proto::backups::BucketId;
+use raftline_proto::ordering::CollectOrdered;
 use raftline_shard::limits::BACKUP_STATE_LEVEL;
 use raftline_tiering::bucket::{Bucket, BucketError, BucketFuture, Listing};
 use raftline_tiering::identity::ClusterFolder;
@@ -218,8 +219,8 @@ impl GuardedBucket {
         let seen = probes.filter(|(_, name)| contents.probes.contains(*name));
         Ok(Sighting {
             probe,
-            seen: seen.map(|(node, _)| *node).collect(),
-            markers: contents.markers.iter().map(|id| id.0).collect(),
+            seen: seen.map(|(node, _)| *node).collect_set(),
+            markers: contents.markers.iter().map(|id| id.0).collect_set(),
             has_data: contents.has_data,
         })
     }

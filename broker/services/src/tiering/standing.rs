@@ -7,6 +7,7 @@ use raftline_engine::view::NodeView;
 use raftline_identity::Identity;
 use raftline_proto::backups::{BackupSettings, BackupState, BucketId};
 use raftline_proto::ids::NodeId;
+use raftline_proto::ordering::CollectOrdered;
 use std::sync::Arc;
 use tokio::sync::watch;
 
@@ -46,7 +47,7 @@ impl Standing {
             let options = question.backup_options.iter();
             state.options = options
                 .map(|(node, options)| (NodeId(*node), options.0))
-                .collect();
+                .collect_map();
         }
         if let Some(options) = self.own_options {
             state.options.insert(self.identity.node(), options);

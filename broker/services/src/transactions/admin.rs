@@ -15,6 +15,7 @@ use raftline_coordinators::transactions::types::{
 };
 use raftline_machines::machine::{Freshness, MarkerWrite};
 use raftline_proto::ids::{GroupId, Offset};
+use raftline_proto::ordering::Order;
 use raftline_proto::time::Timestamp;
 use raftline_proto::transactions::{Marker, Outcome, Producer, Serial};
 use raftline_shard::controller::internal_topics::{GROUPS, is_internal};
@@ -82,7 +83,7 @@ impl TransactionCoordinators {
                 }
             }
 
-            found.sort_unstable_by(|left, right| left.id.cmp(&right.id));
+            found.order_by(|left, right| left.id.cmp(&right.id));
             Ok(found)
         })
     }

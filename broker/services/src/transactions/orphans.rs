@@ -16,6 +16,7 @@ use raftline_executor::machine_log::conditional_marker_event;
 use raftline_machines::machine::{CallRequest, Freshness, MarkerWrite};
 use raftline_proto::ids::{GroupId, Offset, ProducerId, Term};
 use raftline_proto::metadata::{HistoryStamp, PartitionRecord};
+use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::transactions::{Marker, Outcome, Producer, Serial};
 use raftline_shard::controller::internal_topics::{GROUPS, TRANSACTIONS};
 use raftline_shard::image::MetadataImage;
@@ -174,7 +175,7 @@ impl TransactionCoordinators {
                 },
             })
         });
-        Some(suspects.collect())
+        Some(suspects.collect_set())
     }
 
     async fn pending_offsets(&self, group: GroupId) -> Option<BTreeSet<Suspect>> {
@@ -191,7 +192,7 @@ impl TransactionCoordinators {
                 serial: open.serial.0,
             },
         });
-        Some(suspects.collect())
+        Some(suspects.collect_set())
     }
 
     async fn judge_suspects(&self, image: &MetadataImage, searches: &BTreeMap<GroupId, Search>) {

@@ -19,6 +19,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 use raftline_proto::balancer::BalancerSettings;
 use raftline_proto::ids::{Index, NodeId};
+use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::time::Monotonic;
 use raftline_shard::controller::broker_configs::leader_priority;
 use survey::Origin;
@@ -383,5 +384,10 @@ fn full_brokers(observation: &Observation<'_>) -> BTreeSet<NodeId> {
         })
     };
 
-    observation.alive.iter().copied().filter(is_full).collect()
+    observation
+        .alive
+        .iter()
+        .copied()
+        .filter(is_full)
+        .collect_set()
 }

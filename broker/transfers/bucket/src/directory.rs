@@ -46,13 +46,13 @@ impl DirectoryBucket {
 
         Box::pin(self.workers.run(directory_timeout(bytes), async move {
             let slot = slots.acquire_owned().await;
-            let thread = tokio::task::spawn_blocking(move || {
+            let job: Box<dyn FnOnce() -> Result<T, BucketError> + Send> = Box::new(move || {
                 // The thread keeps the slot after a timeout. Otherwise retries would pile up on a hanging share.
                 let _slot = slot;
                 work(&files)
             });
 
-            thread
+            tokio::task::spawn_blocking(job)
                 .await
                 .unwrap_or_else(|error| Err(BucketError::Unavailable(error.to_string())))
         }))

@@ -4,9 +4,13 @@ use crate::limits::NETWORK_THREADS_MAX;
 use parking_lot::Mutex;
 use raftline_tiering::bucket::BucketError;
 use std::io;
+use std::pin::Pin;
 use std::time::Duration;
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::task::JoinSet;
+use tokio::time::error::Elapsed;
+
+type Timed<T> = Pin<Box<dyn Future<Output = Result<T, Elapsed>> + Send>>;
 
 /// A runtime that starts with the first request, so that an unused bucket costs no thread.
 pub(crate) struct Workers {
@@ -35,11 +39,11 @@ impl Workers {
             .handle()
             .map_err(|error| unavailable(format!("could not start: {error}")))?;
 
+        // Boxed, so that requests with the same result share one type of task.
+        let timed: Timed<Result<T, BucketError>> =
+            Box::pin(async move { tokio::time::timeout(timeout, request).await });
         let mut task = JoinSet::new();
-        task.spawn_on(
-            async move { tokio::time::timeout(timeout, request).await },
-            &handle,
-        );
+        task.spawn_on(timed, &handle);
 
         match task.join_next().await {
             Some(Ok(Ok(outcome))) => outcome,

@@ -18,6 +18,7 @@ use crate::folder::Folder;
 use crate::limits::{CAUSES_MAX, CLEANUPS_AT_ONCE};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use raftline_proto::ids::GroupId;
+use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::time::Timestamp;
 use raftline_shard::image::MetadataImage;
 use std::collections::{BTreeMap, BTreeSet};
@@ -275,5 +276,5 @@ fn recoveries_of(
                 previous.recoveries.get(&recovery).copied().or(now)?,
             ))
         })
-        .collect()
+        .collect_map()
 }

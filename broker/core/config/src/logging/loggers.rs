@@ -1,6 +1,7 @@
 //! Presents the log filter as named loggers with one level each, as Kafka's tools expect.
 
 use super::level::{LogLevelError, edit_level, level};
+use raftline_proto::ordering::CollectOrdered;
 use std::collections::BTreeMap;
 use tracing::level_filters::LevelFilter;
 
@@ -26,7 +27,7 @@ pub fn set_levels(changes: &BTreeMap<String, Option<LevelFilter>>) -> Result<(),
 fn levels_of(text: &str) -> BTreeMap<String, LevelFilter> {
     let filter = super::filter(text).unwrap_or_default();
     let root = filter.default_level().unwrap_or(LevelFilter::OFF);
-    let mut levels = BTreeMap::from([(ROOT.to_owned(), root)]);
+    let mut levels = [(ROOT.to_owned(), root)].into_iter().collect_map();
 
     for name in text.split(',').map(logger_of).chain(CRATES) {
         let nearest = filter

@@ -1,6 +1,7 @@
 //! Keeps old log filters working: maps the module paths from before the broker was split into crates to the current
 //! paths.
 
+use raftline_proto::ordering::Order;
 use tracing_subscriber::filter::Targets;
 
 /// Pairs of a former module path under `raftline_broker` and the current path of the same code.
@@ -40,7 +41,7 @@ const MOVED: [(&str, &str); 19] = [
 pub(super) fn with_moved_modules(filter: &Targets) -> Targets {
     let mut directives: Vec<_> = filter.iter().collect();
     // A later directive replaces an earlier one for the same target, so the most specific one must come last.
-    directives.sort_by_key(|(target, _)| target.len());
+    directives.order_by_key(|(target, _)| target.len());
 
     let mut extended = filter.clone();
     for (target, level) in directives {

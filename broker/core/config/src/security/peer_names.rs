@@ -2,6 +2,7 @@
 
 use crate::template::{Placeholders, Template};
 use raftline_proto::ids::NodeId;
+use raftline_proto::ordering::CollectOrdered;
 use raftline_security::certificate::Holder;
 use std::collections::BTreeSet;
 
@@ -40,7 +41,7 @@ impl PeerName {
         let ids: BTreeSet<_> = names
             .iter()
             .filter_map(|name| Some(self.0.capture(name)?.id))
-            .collect();
+            .collect_set();
         let only = ids.first().filter(|_| ids.len() == 1)?;
         Some(only.map_or(CertifiedPeer::AnyNode, CertifiedPeer::Node))
     }

@@ -5,6 +5,7 @@ use crate::telemetry::counters::{Count, Distribution, DistributionSnapshot};
 use crate::telemetry::refusals::Refusals;
 use parking_lot::{Mutex, RwLock};
 use raftline_proto::ids::{GroupId, NodeId};
+use raftline_proto::ordering::{CollectOrdered, Order};
 use raftline_proto::time::Monotonic;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -55,7 +56,7 @@ impl EngineMetrics {
 
     pub fn round_trips(&self) -> BTreeMap<NodeId, DistributionSnapshot> {
         let measured = |(peer, times): (&NodeId, &Distribution)| (*peer, times.snapshot());
-        self.round_trips.read().iter().map(measured).collect()
+        self.round_trips.read().iter().map(measured).collect_map()
     }
 
     pub(crate) fn set_behind(&self, group: GroupId, nodes: Vec<(NodeId, u64)>) {
@@ -75,7 +76,7 @@ impl EngineMetrics {
             .iter()
             .map(|(group, nodes)| (nodes.iter().map(|(_, entries)| *entries).max(), *group))
             .collect();
-        groups.sort_unstable();
+        groups.order();
 
         groups
             .into_iter()

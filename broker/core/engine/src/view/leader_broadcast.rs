@@ -14,6 +14,7 @@
 use crate::view::NodeView;
 use raftline_executor::payload::{PeerBody, PeerMessage, PeerSender, SendOutcome};
 use raftline_proto::ids::{GroupId, Index, NodeId};
+use raftline_proto::ordering::Order;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -75,7 +76,7 @@ impl Announced {
         }
 
         let mut closed = view.closed();
-        closed.sort_unstable();
+        closed.order();
         let applied = view.image().applied;
         let mut all = true;
 

@@ -5,6 +5,7 @@ use raftline_proto::ids::{ClusterId, GroupId, NodeId, Offset, Term};
 use raftline_proto::link_state::LinkState;
 use raftline_proto::manifest::Manifest;
 use raftline_proto::metadata::{HistoryStamp, PartitionRecord, ReplicaChanges, Setback};
+use raftline_proto::ordering::{CollectOrdered, Order};
 use raftline_shard::image::{MetadataImage, TopicImage};
 use raftline_shard::topic_configs::machines::machine_of;
 use std::collections::{BTreeMap, BTreeSet};
@@ -62,7 +63,7 @@ impl Restore {
             .iter()
             .map(|topic| TopicImage::clone(topic))
             .collect();
-        topics.sort_by(|left, right| left.name.cmp(&right.name));
+        topics.order_by(|left, right| left.name.cmp(&right.name));
 
         let mut loads = BTreeMap::new();
         let mut partitions = Vec::new();
@@ -96,7 +97,7 @@ impl Restore {
 
         Ok(Self {
             cluster_name,
-            nodes: nodes.iter().map(|node| (*node, 1)).collect(),
+            nodes: nodes.iter().map(|node| (*node, 1)).collect_map(),
             partitions,
             is_metadata_truncated: false,
             corrupt_metadata_copies: Vec::new(),
@@ -122,9 +123,9 @@ fn hosts_of(old: &MetadataImage, topic: &TopicImage, nodes: &BTreeSet<NodeId>) -
 fn spread(loads: &mut BTreeMap<NodeId, Load>, hosts: &[NodeId], count: usize) -> Vec<NodeId> {
     let load_of = |node: &NodeId| loads.get(node).copied().unwrap_or_default();
     let mut replicas = hosts.to_vec();
-    replicas.sort_by_key(load_of);
+    replicas.order_by_key(load_of);
     replicas.truncate(count);
-    replicas.sort_by_key(|node| load_of(node).leaders);
+    replicas.order_by_key(|node| load_of(node).leaders);
 
     for (place, node) in replicas.iter().enumerate() {
         let load = loads.entry(*node).or_default();

@@ -5,6 +5,7 @@
 
 use super::{LogCopy, Piece};
 use raftline_proto::ids::{EntryId, Index, Offset, Term};
+use raftline_proto::ordering::{CollectOrdered, Order};
 use raftline_shard::limits::RECOVERY_TERMS;
 use raftline_storage::salvage::Fragment;
 use std::cmp::Reverse;
@@ -12,13 +13,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Sorts the copies, newest first, and removes the entries that may not belong to the newest one's history.
 pub(super) fn keep_newest<D>(copies: &mut [LogCopy<D>]) {
-    copies.sort_by_key(|copy| Reverse(copy.remains.end.0));
+    copies.order_by_key(|copy| Reverse(copy.remains.end.0));
     let Some(newest) = copies.first() else { return };
 
     let last = newest.remains.end.0;
     let mut history = History {
         last,
-        term_ends: BTreeMap::from([(last.term, last.index)]),
+        term_ends: [(last.term, last.index)].into_iter().collect_map(),
         term_starts: BTreeSet::new(),
     };
 
@@ -71,7 +72,7 @@ pub(super) fn pieces<D>(copies: &[LogCopy<D>], mut next: Index) -> Vec<Piece> {
         .iter()
         .filter(|it| !it.remains.fragments.is_empty())
         .collect();
-    ranked.sort_by_key(|copy| Reverse(copy.remains.tombstones_before));
+    ranked.order_by_key(|copy| Reverse(copy.remains.tombstones_before));
 
     let mut pieces = Vec::new();
     while let Some(piece) = next_piece(&ranked, next) {

@@ -2,6 +2,7 @@
 
 use raftline_proto::ids::SchemaId;
 use raftline_proto::metadata::{Schema, SchemaReference};
+use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::peer as pb;
 use raftline_proto::peer::change_schemas::Change;
 use raftline_shard::image::schemas::{SubjectImage, SubjectVersion};
@@ -115,7 +116,7 @@ pub(super) fn command(asked: pb::ChangeSchemas) -> Option<ControllerCommand> {
     };
 
     let subject = |subject: pb::Subject| {
-        let versions = subject.versions.into_iter().map(version).collect();
+        let versions = subject.versions.into_iter().map(version).collect_map();
         (
             subject.name,
             SubjectImage {
@@ -124,7 +125,7 @@ pub(super) fn command(asked: pb::ChangeSchemas) -> Option<ControllerCommand> {
             },
         )
     };
-    let judged = asked.judged.into_iter().map(subject).collect();
+    let judged = asked.judged.into_iter().map(subject).collect_map();
 
     Some(ControllerCommand::ChangeSchemas {
         expected_subjects: judged,

@@ -18,6 +18,7 @@ use core::ops::RangeInclusive;
 use core::time::Duration;
 use raftline_proto::balancer::{BalancerSettings, BalancerState, MoveMark, MoveReason};
 use raftline_proto::metadata::MetadataRecord;
+use raftline_proto::ordering::CollectOrdered;
 
 /// Checks each setting against its range in [`crate::limits`].
 ///
@@ -149,7 +150,7 @@ fn move_partition(situation: Situation<'_>, order: &PartitionMove) -> Plan {
     let mut records = placement_records(topic, order.index, placed);
     records.push(MetadataRecord::MovesMarked {
         id: topic.id,
-        marks: [(order.index, mark)].into(),
+        marks: [(order.index, mark)].into_iter().collect_map(),
     });
     Ok((records, ControllerReply::Done))
 }

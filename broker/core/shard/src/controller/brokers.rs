@@ -18,6 +18,7 @@ use alloc::{format, vec};
 use raftline_proto::ids::{Incarnation, NodeId};
 use raftline_proto::limits;
 use raftline_proto::metadata::{BrokerRecord, MetadataRecord};
+use raftline_proto::ordering::Order;
 
 pub(super) fn register(situation: Situation<'_>, broker: &BrokerRecord) -> Plan {
     let image = situation.image;
@@ -391,10 +392,10 @@ fn voters(situation: Situation<'_>, change: VoterChange) -> Option<MetadataRecor
     voters.extend(others);
 
     if matches!(change, VoterChange::Resize(_)) {
-        voters.sort_by_key(|node| (!alive.contains(node), *node));
+        voters.order_by_key(|node| (!alive.contains(node), *node));
         voters.truncate(count);
     }
-    voters.sort_unstable();
+    voters.order();
 
     let after = MetadataVoters { voters, wanted };
     (after != before && !after.voters.is_empty()).then_some(MetadataRecord::CoordinatorVoters {

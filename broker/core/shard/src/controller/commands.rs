@@ -26,6 +26,7 @@ use raftline_proto::entry::EntryBody;
 use raftline_proto::ids::{ClusterId, EntryId, Incarnation, Membership, NodeId};
 use raftline_proto::limits::METADATA_RECORDS_MAX;
 use raftline_proto::metadata::MetadataRecord;
+use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::payload::{PayloadError, encode_metadata};
 use raftline_proto::time::Monotonic;
 use raftline_raft::types::ProposeError;
@@ -281,7 +282,7 @@ impl Controller {
             .keys()
             .copied()
             .filter(|node| !alive.contains(node))
-            .collect();
+            .collect_set();
         long_down.retain(|node| down.contains(node));
 
         let records = if long_down.is_empty() {

@@ -12,6 +12,7 @@ use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::{String, ToString};
 use raftline_proto::limits::BATCH_BYTES_MAX;
+use raftline_proto::ordering::CollectOrdered;
 
 /// The definition of an internal topic.
 #[derive(Debug)]
@@ -105,7 +106,7 @@ impl InternalTopic {
             .iter()
             .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
             .chain(self.configs())
-            .collect()
+            .collect_map()
     }
 
     /// Returns whether `configs` include the required ones. If not, a client created a topic with this name before the

@@ -15,6 +15,7 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use raftline_proto::ids::{NodeId, PartitionIndex, TopicId};
 use raftline_proto::metadata::{MetadataRecord, PartitionRecord};
+use raftline_proto::ordering::Order;
 
 /// Returns up to [`PREFERRED_AT_ONCE`] records that improve the balance of preferred leaders. Only brokers that satisfy
 /// `can_lead` gain partitions.
@@ -105,7 +106,7 @@ fn pass(
             of_all.shift(from, to);
             of_topic.shift(from, to);
             let mut order: Vec<NodeId> = partition.wanted().collect();
-            order.sort_by_key(|node| *node != to);
+            order.order_by_key(|node| *node != to);
             improvement.records.push(MetadataRecord::PartitionPlaced {
                 id: topic.id,
                 index,

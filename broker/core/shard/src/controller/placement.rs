@@ -17,6 +17,7 @@ use alloc::vec::Vec;
 use raftline_proto::ids::{GroupId, NodeId};
 use raftline_proto::limits::VOTERS_MAX;
 use raftline_proto::metadata::PartitionRecord;
+use raftline_proto::ordering::{CollectOrdered, Order};
 
 /// A broker's suitability for a new replica, ordered from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -240,7 +241,7 @@ fn check_replicas(
 ) -> Result<(), String> {
     let replication = assignment.first().map_or(0, Vec::len);
     for replicas in assignment {
-        let distinct: BTreeSet<NodeId> = replicas.iter().copied().collect();
+        let distinct: BTreeSet<NodeId> = replicas.iter().copied().collect_set();
         if replicas.is_empty() {
             return Err("a partition has no replicas".to_owned());
         }
@@ -329,7 +330,7 @@ fn rack_rounds(
         (*turn, node)
     };
     let mut brokers: Vec<(usize, NodeId)> = brokers.into_iter().map(with_turn).collect();
-    brokers.sort_by_key(|(turn, _)| *turn);
+    brokers.order_by_key(|(turn, _)| *turn);
     brokers
 }
 

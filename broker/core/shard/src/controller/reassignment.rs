@@ -23,6 +23,7 @@ use raftline_proto::ids::{NodeId, Offset, PartitionIndex, Term, TopicId};
 use raftline_proto::metadata::{
     HistoryStamp, MetadataRecord, PartitionRecord, ReplicaChanges, Setback, UnsafeRecovery,
 };
+use raftline_proto::ordering::{CollectOrdered, Order};
 
 /// Plans a reassignment to the `wanted` brokers, with the preferred leader first. An empty list cancels the
 /// reassignment, and restores the replicas from before it began.
@@ -180,7 +181,7 @@ fn witnesses(
         }
 
         witnesses.push(node);
-        witnesses.sort_unstable();
+        witnesses.order();
     }
 
     let is_unasked = |node: &&NodeId| {
@@ -237,7 +238,7 @@ pub(super) fn settle(
     };
 
     let partition = find_partition(topic, index)?;
-    let wanted: BTreeSet<NodeId> = partition.wanted().collect();
+    let wanted: BTreeSet<NodeId> = partition.wanted().collect_set();
     let Some(changes) = partition
         .changes
         .as_deref()
@@ -262,7 +263,7 @@ pub(super) fn settle(
         .iter()
         .chain(&changes.leaving)
         .chain(&changes.lost);
-    let former: BTreeSet<NodeId> = former.copied().collect();
+    let former: BTreeSet<NodeId> = former.copied().collect_set();
     let mut changes = ReplicaChanges {
         first: changes.first.clone(),
         setbacks: changes.setbacks.clone(),

@@ -21,6 +21,7 @@ use alloc::vec::Vec;
 use raftline_proto::ids::SchemaId;
 use raftline_proto::limits::TEXT_BYTES_MAX;
 use raftline_proto::metadata::{MetadataRecord, Schema};
+use raftline_proto::ordering::CollectOrdered;
 
 pub(super) fn plan(
     image: &MetadataImage,
@@ -290,7 +291,7 @@ fn check_unreferenced(
     versions: &[u32],
     which: Referrers,
 ) -> Result<(), ControllerError> {
-    let going: BTreeSet<u32> = versions.iter().copied().collect();
+    let going: BTreeSet<u32> = versions.iter().copied().collect_set();
     let stays = |(of, number): (&Arc<str>, u32)| {
         let version = schemas
             .subject(of)

@@ -13,6 +13,7 @@ use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
 use raftline_proto::metadata::MetadataRecord;
+use raftline_proto::ordering::CollectOrdered;
 
 /// Plans a change of the defaults. As in Kafka, deleting a config that is not set succeeds.
 pub(super) fn alter(situation: Situation<'_>, changes: &BTreeMap<String, Option<String>>) -> Plan {
@@ -33,7 +34,7 @@ pub(super) fn alter(situation: Situation<'_>, changes: &BTreeMap<String, Option<
     let of_new_topic: BTreeMap<String, String> = configs
         .iter()
         .filter_map(|(name, value)| Some((topic_key(name)?.name.into(), value.clone())))
-        .collect();
+        .collect_map();
     check_config_combination(&of_new_topic, situation.defaults.replication as usize)?;
 
     for topic in image.topics.iter() {

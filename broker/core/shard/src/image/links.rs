@@ -11,6 +11,7 @@ use alloc::vec::Vec;
 use core::fmt;
 use raftline_proto::access::{AccessRecord, Acl, Permission, QuotaEntity, QuotaKind};
 use raftline_proto::links::{LinkChange, LinkPhase, LinkRecord, TopicRestore};
+use raftline_proto::ordering::Order;
 use rpds::RedBlackTreeMapSync;
 
 /// All links. Clones share their common structure.
@@ -138,7 +139,7 @@ pub fn access_changes(
         .filter(|change| takes_effect(image, link, change))
         .collect();
 
-    changes.sort_by_key(|change| match change {
+    changes.order_by_key(|change| match change {
         AccessRecord::AclCreated(acl) => acl.permission == Permission::Allow,
         AccessRecord::AclDeleted(acl) => acl.permission != Permission::Allow,
         AccessRecord::Credential { .. } | AccessRecord::Quota { .. } => false,

@@ -8,6 +8,7 @@ use alloc::sync::Arc;
 use core::fmt;
 use raftline_proto::ids::{GroupId, NodeId, PartitionIndex, TopicId};
 use raftline_proto::metadata::PartitionRecord;
+use raftline_proto::ordering::CollectOrdered;
 use rpds::RedBlackTreeMapSync;
 
 /// All topics, indexed by id and by name. Clones share their common structure.
@@ -126,7 +127,7 @@ impl Topics {
 
     /// Replaces all topics, and records a change for each one that differs.
     pub fn replace(&mut self, topics: impl IntoIterator<Item = Arc<TopicImage>>) {
-        let mut gone: BTreeSet<TopicId> = self.by_id.keys().copied().collect();
+        let mut gone: BTreeSet<TopicId> = self.by_id.keys().copied().collect_set();
         for topic in topics {
             gone.remove(&topic.id);
             if self.get(topic.id) != Some(&topic) {
@@ -151,13 +152,13 @@ impl Topics {
         let changed = if self.change_count == before.change_count {
             BTreeSet::new()
         } else if is_kept && from <= self.change_count {
-            self.changes.range(from..).map(|(_, id)| *id).collect()
+            self.changes.range(from..).map(|(_, id)| *id).collect_set()
         } else {
             self.by_id
                 .keys()
                 .chain(before.by_id.keys())
                 .copied()
-                .collect()
+                .collect_set()
         };
 
         debug_assert!(

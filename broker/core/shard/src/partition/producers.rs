@@ -32,6 +32,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 use raftline_proto::entry::{BatchInfo, ProducerBatch};
 use raftline_proto::ids::{EntryId, Index, Offset, ProducerId};
+use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::producers::{ProducerState, RememberedBatch};
 use raftline_proto::transactions::BatchRole;
 use table::{ProducerTable, Write, sequence_after};
@@ -311,7 +312,7 @@ impl Producers {
         let ids: BTreeSet<ProducerId> = states
             .map(|it| it.id)
             .chain(self.pending.keys().copied())
-            .collect();
+            .collect_set();
 
         let next = |id| {
             let Head {

@@ -17,6 +17,7 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::time::Duration;
 use raftline_proto::ids::{GroupId, NodeId};
+use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::time::{Monotonic, Now};
 
 /// The schedule for returning leadership to the preferred leaders of partitions that this shard leads.
@@ -94,7 +95,7 @@ impl Shard {
             .groups
             .iter()
             .filter_map(|(id, replica)| Some((*id, replica.displaced_leader()?)));
-        let stand_ins: BTreeMap<GroupId, NodeId> = stand_ins.collect();
+        let stand_ins: BTreeMap<GroupId, NodeId> = stand_ins.collect_map();
         self.preferred_transfers
             .tried
             .retain(|id, _| stand_ins.contains_key(id));

@@ -9,6 +9,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::ops::Range;
 use raftline_proto::ids::PartitionIndex;
+use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::resp::slots::SLOTS;
 
 /// The regions of a table. A table that is not sharded has one.
@@ -167,7 +168,7 @@ impl RegionMap {
         };
         let owners: BTreeMap<_, _> = numbered(false)
             .map(|(partition, (slot, _))| (*slot, partition))
-            .collect();
+            .collect_map();
         let ends = owners.keys().copied().skip(1).chain([SLOTS]);
         let regions = owners
             .iter()

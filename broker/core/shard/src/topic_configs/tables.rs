@@ -16,6 +16,7 @@ use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::{String, ToString};
 use raftline_proto::limits::BATCH_BYTES_MAX;
+use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::table_binding::TableApi;
 
 type Configs = BTreeMap<String, String>;
@@ -42,7 +43,9 @@ impl TableKind {
     /// Returns the one config that makes a new topic such a table.
     #[must_use]
     pub fn configs(self) -> Configs {
-        [(RAFTLINE_TABLE.name.to_owned(), self.word().to_owned())].into()
+        [(RAFTLINE_TABLE.name.to_owned(), self.word().to_owned())]
+            .into_iter()
+            .collect_map()
     }
 
     /// Returns true for both kinds of Redis table.

@@ -8,6 +8,7 @@ use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec;
 use alloc::vec::Vec;
+use raftline_proto::ordering::{CollectOrdered, Order};
 
 /// A strategy for distributing partitions among members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -126,7 +127,7 @@ impl<'a> AssignmentBuilder<'a> {
         let mut target = self.empty_target();
         let topics = core::mem::take(&mut self.topics);
         for (topic, (count, mut subscribers)) in topics {
-            subscribers.sort_by_key(|number| self.ranks[*number]);
+            subscribers.order_by_key(|number| self.ranks[*number]);
             let (Ok(count), members) = (usize::try_from(count), subscribers.len()) else {
                 continue;
             };
@@ -137,7 +138,7 @@ impl<'a> AssignmentBuilder<'a> {
             for (place, number) in subscribers.into_iter().enumerate() {
                 let share = each + usize::from(place < more);
                 let taken: alloc::collections::BTreeSet<i32> =
-                    partitions.by_ref().take(share).collect();
+                    partitions.by_ref().take(share).collect_set();
                 if !taken.is_empty() {
                     target
                         .entry(self.ids[number].clone())
@@ -249,7 +250,7 @@ impl<'a> AssignmentBuilder<'a> {
         self.ids
             .iter()
             .map(|id| ((*id).clone(), Assignment::new()))
-            .collect()
+            .collect_map()
     }
 }
 

@@ -8,6 +8,7 @@ use alloc::collections::btree_map::Range;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::ops::Bound::{Excluded, Included, Unbounded};
+use raftline_proto::ordering::CollectOrdered;
 
 /// A map from topic and partition to offset. Invariant: no inner map is empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -48,7 +49,7 @@ impl CommittedOffsets {
                 self.insert(&topic, partition, value);
             }
         } else {
-            let partitions: BTreeMap<i32, OffsetValue> = offsets.into_iter().collect();
+            let partitions: BTreeMap<i32, OffsetValue> = offsets.into_iter().collect_map();
             self.len += partitions.len();
             self.topics.insert(topic, partitions);
         }

@@ -32,6 +32,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
 use raftline_machines::machine::TopicSummary;
+use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::time::{Monotonic, Timestamp};
 use topic_tracker::TopicTracker;
 
@@ -92,7 +93,7 @@ impl ConsumerGroup {
                 },
             )
         };
-        let sessions = state.members.iter().map(session).collect();
+        let sessions = state.members.iter().map(session).collect_map();
         let following = if config.filters_topics {
             TopicTracker::awaiting_filters(&state.members)
         } else {
@@ -162,7 +163,7 @@ impl ConsumerGroup {
 
     /// Returns the tombstones that delete all of the group's records, except its offsets.
     pub fn tombstones(&self) -> Vec<GroupRecord> {
-        let mut ids: BTreeSet<&String> = self.state.members.keys().collect();
+        let mut ids: BTreeSet<&String> = self.state.members.keys().collect_set();
         ids.extend(self.state.targets.keys());
         ids.extend(self.state.currents.keys());
 

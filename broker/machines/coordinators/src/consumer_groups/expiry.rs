@@ -16,6 +16,7 @@ use super::record::{GroupRecord, OffsetValue};
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::ops::Bound::{Included, Unbounded};
+use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::time::Timestamp;
 
 impl LeaderContext<'_> {
@@ -142,7 +143,7 @@ impl LeaderContext<'_> {
     /// if its subscription is unknown.
     fn unsubscribed_topics(&mut self, id: &str, offsets: &CommittedOffsets) -> Option<TopicNames> {
         let body = self.groups.get(id)?;
-        let topics: TopicNames = offsets.topics().cloned().collect();
+        let topics: TopicNames = offsets.topics().cloned().collect_set();
 
         match body {
             ProtocolState::Classic(group) => group.unsubscribed(topics),

@@ -16,6 +16,7 @@ use alloc::format;
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use raftline_proto::ordering::CollectOrdered;
 
 pub(super) type TopicNames = BTreeSet<String>;
 
@@ -143,7 +144,7 @@ impl ExpressionCache {
                 .iter()
                 .filter(|name| (filter.allows)(name))
                 .cloned()
-                .collect(),
+                .collect_set(),
         );
 
         if let Some(kept) = self.entries.get_mut(text) {
@@ -214,7 +215,7 @@ pub(super) fn matched_topics(matches: &Matches) -> impl Iterator<Item = &String>
     let distinct: BTreeMap<_, _> = matches
         .values()
         .map(|names| (Arc::as_ptr(names), names))
-        .collect();
+        .collect_map();
     distinct.into_values().flat_map(|names| names.iter())
 }
 
@@ -224,7 +225,7 @@ fn search(expression: &Expression, topics: &Topics) -> TopicNames {
         .filter(|name| expression.matches(name))
         .take(MATCHED_TOPICS_MAX)
         .cloned()
-        .collect()
+        .collect_set()
 }
 
 fn expression_bytes(text: &str, expression: &Expression) -> usize {

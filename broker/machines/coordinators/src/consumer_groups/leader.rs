@@ -19,6 +19,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
 use raftline_machines::history::LogHistory;
+use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::time::{Monotonic, Now};
 use raftline_shard::types::RequestId;
 
@@ -163,7 +164,7 @@ impl LiveGroups {
             ProtocolState::Consumer(group) => Some(group.expressions()),
             ProtocolState::Classic(_) => None,
         });
-        expressions.flatten().cloned().collect()
+        expressions.flatten().cloned().collect_set()
     }
 
     pub fn len(&self) -> usize {

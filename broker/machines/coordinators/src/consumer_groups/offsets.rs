@@ -19,6 +19,7 @@ use super::types::{
 use alloc::collections::BTreeSet;
 use alloc::string::String;
 use alloc::vec::Vec;
+use raftline_proto::ordering::CollectOrdered;
 use raftline_shard::types::RequestId;
 
 impl LeaderContext<'_> {
@@ -236,7 +237,7 @@ impl LeaderContext<'_> {
             .offsets
             .iter()
             .filter(|(_, offsets)| offsets.topics().any(|topic| gone.contains(topic)));
-        let mut groups: BTreeSet<String> = affected.map(|(group, _)| group.clone()).collect();
+        let mut groups: BTreeSet<String> = affected.map(|(group, _)| group.clone()).collect_set();
         groups.extend(self.turn.log.groups().cloned());
 
         for group in groups {

@@ -13,6 +13,7 @@ use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::string::String;
 use alloc::vec::Vec;
 use raftline_machines::limits::APPEND_BYTES;
+use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::time::{Monotonic, Now};
 use raftline_shard::types::RequestId;
 
@@ -207,8 +208,8 @@ impl PendingLog {
 
         DiscardedRecords {
             has_transactional,
-            offsets: core::mem::take(&mut self.offsets).into_keys().collect(),
-            groups: core::mem::take(&mut self.groups).into_keys().collect(),
+            offsets: core::mem::take(&mut self.offsets).into_keys().collect_set(),
+            groups: core::mem::take(&mut self.groups).into_keys().collect_set(),
             withheld: self.take_all().into(),
         }
     }
@@ -249,7 +250,7 @@ impl PendingLog {
         let mut keys: BTreeSet<OffsetKey> = store
             .offsets
             .get(group)
-            .map(|offsets| offsets.iter().map(|(key, _)| key).collect())
+            .map(|offsets| offsets.iter().map(|(key, _)| key).collect_set())
             .unwrap_or_default();
 
         for (key, under_way) in self.offsets.get(group).into_iter().flatten() {

@@ -17,6 +17,7 @@ use raftline_machines::machine::{
 };
 use raftline_proto::batch::Record;
 use raftline_proto::ids::{Offset, Term, TopicId};
+use raftline_proto::ordering::{CollectOrdered, Order};
 use raftline_proto::shares::reply::Response;
 use raftline_proto::shares::request::Operation;
 use raftline_proto::shares::{Code, Empty, Failure, Request};
@@ -99,7 +100,7 @@ impl Context<'_> {
             .map(|(item, _)| item);
         let mut items: Vec<Item> = items.filter(|item| is_deleted(item)).cloned().collect();
         // The group goes last, so that an interrupted deletion can be repeated.
-        items.sort_by_key(|item| *item == Item::Group);
+        items.order_by_key(|item| *item == Item::Group);
         for batch in items.chunks(TOMBSTONES_AT_ONCE) {
             self.write(batch.iter().map(|item| (item.clone(), None)));
         }
@@ -458,7 +459,7 @@ impl Machine for ShareCoordinator {
             .iter()
             .copied()
             .filter(|id| self.is_read(*id))
-            .collect();
+            .collect_set();
         self.purge(now, outputs);
     }
 

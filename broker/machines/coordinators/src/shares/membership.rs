@@ -11,6 +11,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
 use raftline_proto::ids::TopicId;
+use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::shares::listings::Listing;
 use raftline_proto::shares::{
     AssignedTopic, Assignment, Code, Failure, Group, Heartbeat, Listings, Member, Membership,
@@ -131,13 +132,8 @@ impl Context<'_> {
 
         let is_full_request = subscription.is_some();
         let old = before.clone().unwrap_or_default();
-        let topics = subscription.map(|it| {
-            it.topics
-                .into_iter()
-                .collect::<BTreeSet<_>>()
-                .into_iter()
-                .collect()
-        });
+        let topics =
+            subscription.map(|it| it.topics.into_iter().collect_set().into_iter().collect());
 
         client_id.truncate(client_id.floor_char_boundary(NAME_BYTES_MAX));
         let member = Member {

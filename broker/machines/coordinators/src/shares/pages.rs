@@ -9,6 +9,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::ops::Range;
+use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::shares::page::Run;
 use raftline_proto::shares::{Cause, Message, Page, StoredPage};
 use raftline_proto::time::Timestamp;
@@ -29,14 +30,14 @@ pub(super) struct Pages {
 impl Pages {
     /// Restores the layout from each page's id, first offset and record count.
     pub fn of(layout: &[(u32, u64, usize)]) -> Self {
-        let used: BTreeSet<u32> = layout.iter().map(|(id, ..)| *id).collect();
+        let used: BTreeSet<u32> = layout.iter().map(|(id, ..)| *id).collect_set();
         let ids = used.last().map_or(0, |last| last + 1);
         Self {
             stored: layout
                 .iter()
                 .map(|(id, first, count)| (*first, (*id, *count)))
-                .collect(),
-            free: (0..ids).filter(|id| !used.contains(id)).collect(),
+                .collect_map(),
+            free: (0..ids).filter(|id| !used.contains(id)).collect_set(),
             ids,
             ..Self::default()
         }

@@ -7,6 +7,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use raftline_proto::ids::TopicId;
 use raftline_proto::metadata::HistoryStamp;
+use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::shares::description::{DescribedMember, DescribedPartition};
 use raftline_proto::shares::reply::Response;
 use raftline_proto::shares::reset::Start;
@@ -139,7 +140,7 @@ impl Context<'_> {
             .topics
             .values()
             .map(|topic| (TopicId(topic.id), topic.partitions))
-            .collect();
+            .collect_map();
         let is_known = |(topic, index)| {
             counts
                 .get(&topic)

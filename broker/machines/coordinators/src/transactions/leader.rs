@@ -27,6 +27,7 @@ use core::time::Duration;
 use raftline_machines::history::LogHistory;
 use raftline_machines::machine::{CallId, Expiry, MarkerWrite, Output, Outputs};
 use raftline_proto::ids::{ProducerId, Term};
+use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::time::{Monotonic, Now, Timestamp};
 use raftline_proto::transactions::{Marker, Outcome};
 use raftline_shard::types::RequestId;
@@ -677,7 +678,7 @@ impl Coordinator<'_> {
             .keys()
             .chain(markers_left.keys())
             .chain(planned.keys())
-            .collect();
+            .collect_set();
         let listings = ids.into_iter().filter_map(|id| {
             let open = self.planned(id).filter(|current| current.state.is_open())?;
             let mut producer = open.producer;

@@ -8,6 +8,7 @@ use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use raftline_proto::ids::{GroupId, NodeId};
+use raftline_proto::ordering::{CollectOrdered, Order};
 use raftline_shard::controller::broker_configs::{is_cordoned, leader_priority};
 use raftline_shard::topic_configs::machines::machine_of;
 
@@ -49,7 +50,7 @@ impl<'a> GroupReports<'a> {
             }
         }
 
-        replicas.sort_by_key(|(group, ..)| *group);
+        replicas.order_by_key(|(group, ..)| *group);
         Self { replicas, traffic }
     }
 
@@ -84,10 +85,10 @@ pub(super) fn layout(observation: &Observation<'_>, watch: &Watch, origin: Origi
         .nodes()
         .chain(image.brokers.keys().copied())
         .map(|node| (node, broker(observation, watch, origin, node)))
-        .collect();
+        .collect_map();
 
     let mut topics: Vec<_> = image.topics.iter().collect();
-    topics.sort_by(|one, other| one.name.cmp(&other.name));
+    topics.order_by(|one, other| one.name.cmp(&other.name));
 
     let mut partitions = Vec::with_capacity(image.topics.partition_count());
     for topic in topics {

@@ -11,6 +11,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::time::Duration;
 use raftline_proto::ids::{Index, NodeId};
+use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::time::Monotonic;
 use raftline_shard::limits::BALANCER_LEVEL;
 
@@ -111,7 +112,7 @@ impl Watch {
         let registered = image.brokers.keys().copied();
         self.holders = registered
             .filter(|node| image.topics.replicas_on(*node) > 0)
-            .collect();
+            .collect_set();
         self.has_foreign_moves = false;
 
         for partition in observation.partitions() {
@@ -272,7 +273,7 @@ fn is_upgrading(observation: &Observation<'_>) -> bool {
         .alive
         .iter()
         .filter_map(|node| observation.report(*node));
-    let versions: BTreeSet<&str> = reports.map(|report| &*report.version).collect();
+    let versions: BTreeSet<&str> = reports.map(|report| &*report.version).collect_set();
 
     level < BALANCER_LEVEL
         || versions.len() > 1

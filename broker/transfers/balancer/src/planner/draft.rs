@@ -9,6 +9,7 @@ use alloc::vec::Vec;
 use core::cmp::Reverse;
 use raftline_proto::balancer::{BalancerSettings, MoveReason};
 use raftline_proto::ids::NodeId;
+use raftline_proto::ordering::{CollectOrdered, Order};
 
 pub(super) struct Draft<'a> {
     pub settings: BalancerSettings,
@@ -75,7 +76,7 @@ impl Placement {
     /// Returns the placement with `leader` first.
     pub fn with_leader(&self, leader: usize) -> Self {
         let mut placement = self.clone();
-        placement.replicas.sort_by_key(|host| *host != leader);
+        placement.replicas.order_by_key(|host| *host != leader);
 
         placement
     }
@@ -179,7 +180,7 @@ impl<'a> Draft<'a> {
     pub fn partitions_on(&self, host: usize) -> Vec<usize> {
         let mut partitions = self.hosts[host].partitions.clone();
         partitions.retain(|partition| self.placements[*partition].replicas.contains(&host));
-        partitions.sort();
+        partitions.order();
         partitions.dedup();
 
         partitions
@@ -459,7 +460,7 @@ impl<'a> Draft<'a> {
         let mut moves: Vec<Move> = (0..self.partitions.len())
             .filter_map(|partition| self.net_move(partition))
             .collect();
-        moves.sort_by_key(|planned| planned.reason);
+        moves.order_by_key(|planned| planned.reason);
 
         let brokers = self.hosts.iter().map(|host| BrokerForecast {
             node: host.broker.node,
@@ -511,7 +512,7 @@ fn hosts_of(layout: &Layout) -> Vec<Host> {
         .brokers
         .iter()
         .map(|broker| (broker.node, broker.clone()))
-        .collect();
+        .collect_map();
     for node in layout
         .partitions
         .iter()

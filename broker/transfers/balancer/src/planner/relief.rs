@@ -7,6 +7,7 @@ use crate::report::Usage;
 use alloc::vec::Vec;
 use core::cmp::Reverse;
 use raftline_proto::balancer::MoveReason;
+use raftline_proto::ordering::Order;
 
 /// A replica that is this many times smaller than the broker's average frees too little to be moved.
 const NEGLIGIBLE_FACTOR: u64 = 10;
@@ -42,7 +43,7 @@ pub(super) fn relieve_brokers(draft: &mut Draft<'_>) {
         let mut sources: Vec<usize> = (0..draft.hosts.len())
             .filter(|host| draft.hosts[*host].is_up() && resource.excess(draft, *host, 0) > 0)
             .collect();
-        sources.sort_by_key(|host| Reverse(permille(resource.usage(draft, *host))));
+        sources.order_by_key(|host| Reverse(permille(resource.usage(draft, *host))));
 
         for source in sources {
             relieve(draft, resource, source);
@@ -108,7 +109,7 @@ fn candidates(draft: &Draft<'_>, resource: Resource, source: usize) -> Vec<usize
     partitions.retain(|partition| {
         draft.is_movable(*partition) && resource.size(draft, *partition) > negligible
     });
-    partitions.sort_by_key(|partition| Reverse(resource.size(draft, *partition)));
+    partitions.order_by_key(|partition| Reverse(resource.size(draft, *partition)));
 
     partitions
 }

@@ -7,6 +7,7 @@ use crate::plan::{Obstacle, StuckCause};
 use core::cmp::Reverse;
 use raftline_proto::balancer::MoveReason;
 use raftline_proto::ids::NodeId;
+use raftline_proto::ordering::Order;
 
 /// An operator's command may use all free space, but prefers brokers below the usage limit.
 pub(super) const OPERATOR_USAGE_PERCENT: u32 = 100;
@@ -30,7 +31,7 @@ pub(super) fn drain(draft: &mut Draft<'_>, node: NodeId) {
 /// Moves every replica off a broker. The largest go first, while the other brokers still have the space for them.
 fn evacuate(draft: &mut Draft<'_>, source: usize, reason: MoveReason, usage_percent: u32) {
     let mut partitions = draft.partitions_on(source);
-    partitions.sort_by_key(|partition| Reverse(draft.partitions[*partition].disk_bytes));
+    partitions.order_by_key(|partition| Reverse(draft.partitions[*partition].disk_bytes));
 
     for partition in partitions {
         let details = &draft.partitions[partition];

@@ -11,6 +11,7 @@ use crate::plan::Obstacle;
 use alloc::vec::Vec;
 use core::cmp::Reverse;
 use raftline_proto::balancer::MoveReason;
+use raftline_proto::ordering::Order;
 
 /// The passes over all brokers. A later pass relieves the brokers that an earlier one loaded.
 const PASSES_MAX: usize = 6;
@@ -56,7 +57,7 @@ pub(super) fn even_out(draft: &mut Draft<'_>) {
 
 fn pass(draft: &mut Draft<'_>, methods: &[Method]) {
     let mut sources: Vec<usize> = (0..draft.hosts.len()).collect();
-    sources.sort_by_key(|host| Reverse(draft.traffic(*host)));
+    sources.order_by_key(|host| Reverse(draft.traffic(*host)));
 
     for source in sources {
         let traffic = draft.traffic(source);
@@ -97,7 +98,7 @@ fn shed_finely(
 
     let mut candidates = candidates(draft, method, source, partitions);
     if method == Method::Copy {
-        candidates.sort_by_cached_key(|(partition, traffic)| {
+        candidates.order_by_key(|(partition, traffic)| {
             let bytes = draft.partitions[*partition].disk_bytes + COPY_OVERHEAD_BYTES;
             (u128::from(bytes) << 32) / u128::from(*traffic)
         });
@@ -173,7 +174,7 @@ fn candidates(
         }
     }
 
-    candidates.sort_by_key(|(_, traffic)| Reverse(*traffic));
+    candidates.order_by_key(|(_, traffic)| Reverse(*traffic));
     candidates
 }
 

@@ -5,6 +5,7 @@ use crate::buffer::DownloadBuffer;
 use crate::limits::{LISTING_ENTRIES_MAX, RENAME_ATTEMPTS, TEMPORARY_FILE_AGE};
 use bytes::Bytes;
 use parking_lot::Mutex;
+use raftline_proto::ordering::Order;
 use raftline_proto::time::Timestamp;
 use raftline_tiering::bucket::{BucketError, ListedObject, Listing};
 use std::fs::{self, DirBuilder, File};
@@ -252,10 +253,10 @@ fn read_folder(path: &Path) -> io::Result<Listing> {
         }
     }
 
-    listing.folders.sort_unstable();
+    listing.folders.order();
     listing
         .objects
-        .sort_unstable_by(|left, right| left.name.cmp(&right.name));
+        .order_by(|left, right| left.name.cmp(&right.name));
     Ok(listing)
 }
 

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use raftline_proto::batch::{BatchHeader, RecordTimes};
 use raftline_proto::ids::Offset;
 use raftline_proto::manifest::{Frontier, ObjectKind, Row};
+use raftline_proto::ordering::CollectOrdered;
 use raftline_shard::types::{FetchError, Hold, TierAction, TierStatus};
 use std::ops::Range;
 use std::time::Duration;
@@ -74,7 +75,7 @@ impl<L: LeaderLog> Archiver<L> {
             Some(_) | None => (0..count, Frontier::default()),
         };
 
-        let mut open = OpenTransactions(frontier.open.into_iter().collect());
+        let mut open = OpenTransactions(frontier.open.into_iter().collect_map());
         let offsets = from..status.tiers.offsets.high_watermark;
         let (row, _) = self
             .put_object(status, offsets, &mut open, self.waiting_bytes(status))

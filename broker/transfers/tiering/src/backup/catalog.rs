@@ -19,6 +19,7 @@ use crate::bucket::{Bucket, BucketError, ListedObject};
 use crate::limits::{CATALOG_ATTEMPTS, CATALOG_OBJECT_BYTES_MAX};
 use raftline_proto::cursor::Reader;
 use raftline_proto::ids::{ClusterId, GroupId};
+use raftline_proto::ordering::Order;
 use raftline_proto::payload::PayloadError;
 use raftline_proto::snapshot::SnapshotPart;
 use raftline_proto::time::Timestamp;
@@ -77,7 +78,7 @@ pub async fn list_clusters(bucket: &Arc<dyn Bucket>) -> Result<Vec<ClusterId>, B
         .map(ClusterId)
         .collect();
 
-    clusters.sort_unstable();
+    clusters.order();
     Ok(clusters)
 }
 
@@ -204,7 +205,7 @@ impl Catalog {
         for _ in 0..CATALOG_ATTEMPTS {
             let listing = bucket.list(&format!("{cluster}/backups")).await?;
             catalog.entries = listing.objects.iter().filter_map(Entry::parse).collect();
-            catalog.entries.sort_by_key(|entry| entry.id);
+            catalog.entries.order_by_key(|entry| entry.id);
 
             let Some(entry) = catalog.newest(EntryKind::Roster) else {
                 break;

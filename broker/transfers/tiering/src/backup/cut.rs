@@ -14,6 +14,7 @@ use crate::bucket::{Bucket, BucketError};
 use crate::folder::Folder;
 use crate::limits::{BACKUP_POLL_PAUSE, CAUSES_MAX, CUT_ATTEMPTS, CUT_RETRY_PAUSE, OBSTACLE_WAIT};
 use raftline_proto::ids::{ClusterId, GroupId, PartitionIndex};
+use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::time::Now;
 use raftline_shard::controller::internal_topics::{GROUPS, SHARES, TRANSACTIONS};
 use raftline_shard::image::{MetadataImage, TopicImage};
@@ -403,7 +404,7 @@ fn parts_of(image: &MetadataImage, is_selected: impl Fn(&TopicImage) -> bool) ->
         .filter(|topic| is_selected(topic))
         .flat_map(|topic| &topic.partitions)
         .map(|partition| (partition.group, PartitionBackup::default()))
-        .collect()
+        .collect_map()
 }
 
 fn has_groups(topic: &TopicImage) -> bool {

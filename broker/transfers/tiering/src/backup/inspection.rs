@@ -15,6 +15,7 @@ use crate::reader::RemoteLog;
 use futures_util::{StreamExt, stream};
 use raftline_proto::ids::TopicId;
 use raftline_proto::manifest::ObjectKind;
+use raftline_proto::ordering::Order;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -247,7 +248,7 @@ impl Findings {
     /// Adds a partition's losses. Adjacent missing objects become one loss.
     pub fn add_losses(&mut self, folder: Folder, mut losses: Vec<Loss>) {
         losses.extend(self.losses.remove(&folder).unwrap_or_default());
-        losses.sort_by_key(|loss| (loss.offsets.start, loss.chunk));
+        losses.order_by_key(|loss| (loss.offsets.start, loss.chunk));
         losses.dedup_by_key(|loss| loss.chunk);
 
         let mut merged: Vec<Loss> = Vec::new();

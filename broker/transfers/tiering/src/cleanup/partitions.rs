@@ -9,6 +9,7 @@ use crate::reader::RemoteLog;
 use raftline_proto::ids::{GroupId, Term};
 use raftline_proto::manifest::{Chunk, Manifest, ObjectId, ObjectKind, Revision};
 use raftline_proto::metadata::PartitionRecord;
+use raftline_proto::ordering::Order;
 use raftline_shard::image::MetadataImage;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -41,7 +42,7 @@ impl Floor {
         }
 
         self.manifests.push(manifest);
-        self.manifests.sort_by_key(|chunk| chunk.object.revision);
+        self.manifests.order_by_key(|chunk| chunk.object.revision);
 
         if self.manifests.len() > FLOOR_MANIFESTS
             && let Some(dropped) = self.manifests.pop()

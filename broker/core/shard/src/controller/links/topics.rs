@@ -21,6 +21,7 @@ use alloc::vec::Vec;
 use raftline_proto::ids::{Offset, TopicId};
 use raftline_proto::links::{CopyPhase, Cutover, LinkChange, TopicLink};
 use raftline_proto::metadata::MetadataRecord;
+use raftline_proto::ordering::CollectOrdered;
 
 /// The copy that a link creates of a source topic.
 pub(super) struct NewTopic<'a> {
@@ -137,7 +138,10 @@ pub(super) fn release(
     link: &str,
     adopted: &[Adoption],
 ) -> Vec<MetadataRecord> {
-    let adopted: BTreeSet<TopicId> = adopted.iter().map(|adoption| adoption.topic.id).collect();
+    let adopted: BTreeSet<TopicId> = adopted
+        .iter()
+        .map(|adoption| adoption.topic.id)
+        .collect_set();
 
     let mut records = Vec::new();
     for topic in image.topics.iter() {
@@ -177,7 +181,7 @@ pub(super) fn configure(
     let changes: BTreeMap<_, _> = outdated_configs(&topic.configs, configs)
         .into_iter()
         .map(|(name, value)| (name, Some(value)))
-        .collect();
+        .collect_map();
 
     alter_topic(image, &topic.name, &changes)
 }
@@ -187,7 +191,8 @@ pub(super) fn resume(image: &MetadataImage, link: &str, resumptions: &[Resumptio
     for resumption in resumptions {
         let (topic, state) = find(image, link, resumption.topic)?;
 
-        let mut gaps: BTreeMap<u32, Offset> = resumption.accepted_gaps.iter().copied().collect();
+        let mut gaps: BTreeMap<u32, Offset> =
+            resumption.accepted_gaps.iter().copied().collect_map();
         gaps.retain(|partition, _| (*partition as usize) < topic.partitions.len());
         let resumed = TopicLink {
             resumptions: resumption.resumptions.wrapping_add(1),
@@ -235,7 +240,7 @@ pub(super) fn check_all_listed(
     link: &str,
     listed: &[LinkedTopic],
 ) -> Result<(), ControllerError> {
-    let listed: BTreeSet<TopicId> = listed.iter().map(|topic| topic.id).collect();
+    let listed: BTreeSet<TopicId> = listed.iter().map(|topic| topic.id).collect_set();
     let has_others = image
         .topics
         .iter()

@@ -5,6 +5,7 @@ use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::string::String;
 use alloc::sync::Arc;
+use raftline_proto::ordering::CollectOrdered;
 
 /// The groups of one login, as a text with one principal on each line, in ascending order.
 ///
@@ -36,7 +37,7 @@ impl UserGroups {
             return Err("the name of one of the user's groups has a control character".into());
         }
 
-        let sorted: BTreeSet<&String> = names.iter().collect();
+        let sorted: BTreeSet<&String> = names.iter().collect_set();
         let mut text = String::new();
         for name in sorted {
             text.push_str(PREFIX);

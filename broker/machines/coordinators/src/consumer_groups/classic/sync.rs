@@ -10,6 +10,7 @@ use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec;
 use alloc::vec::Vec;
+use raftline_proto::ordering::CollectOrdered;
 use raftline_shard::types::RequestId;
 
 impl ClassicGroup {
@@ -205,7 +206,7 @@ impl ClassicGroup {
 
     /// Stores and appends the leader's assignment. Members that it omits get an empty assignment.
     fn assign(&mut self, assignments: Vec<(String, Vec<u8>)>, turn: &mut CallContext<'_>) {
-        let mut assignments: BTreeMap<String, Vec<u8>> = assignments.into_iter().collect();
+        let mut assignments: BTreeMap<String, Vec<u8>> = assignments.into_iter().collect_map();
         let bytes: usize = assignments.values().map(Vec::len).sum();
         if bytes > GROUP_BYTES_MAX {
             self.refuse_syncs(&GroupError::UnknownServerError, turn);

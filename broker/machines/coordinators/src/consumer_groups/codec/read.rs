@@ -21,6 +21,7 @@ use alloc::vec::Vec;
 use raftline_proto::cursor::Reader;
 use raftline_proto::ids::ProducerId;
 use raftline_proto::metadata::HistoryStamp;
+use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::time::Timestamp;
 use raftline_proto::transactions::Serial;
 
@@ -152,7 +153,7 @@ pub(super) fn consumer_member(key: &mut Reader<'_>, bytes: Option<&[u8]>) -> Rea
             client_host: compact_text(reader)?,
             subscribed_topics: compact_list(reader, SUBSCRIBED_TOPICS_MAX, 1, compact_text)?
                 .into_iter()
-                .collect(),
+                .collect_set(),
             subscribed_regex: optional_compact_text(reader)?,
             rebalance_timeout_ms: millis(reader)?,
             server_assignor: optional_compact_text(reader)?,
@@ -183,8 +184,8 @@ pub(super) fn consumer_target(key: &mut Reader<'_>, bytes: Option<&[u8]>) -> Rea
         no_tagged_fields(reader)?;
         Ok(topics
             .into_iter()
-            .map(|topic| (topic.name, topic.partitions.into_iter().collect()))
-            .collect())
+            .map(|topic| (topic.name, topic.partitions.into_iter().collect_set()))
+            .collect_map())
     })?;
 
     Ok(GroupRecord::ConsumerTarget {
@@ -338,7 +339,7 @@ fn owned(
                     .insert(*partition, epoch);
             }
         }
-        assignment.insert(topic.name, topic.partitions.into_iter().collect());
+        assignment.insert(topic.name, topic.partitions.into_iter().collect_set());
     }
 
     assignment

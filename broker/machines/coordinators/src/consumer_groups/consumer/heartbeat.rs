@@ -15,10 +15,10 @@ use crate::consumer_groups::record::{
 use crate::consumer_groups::types::{
     ConsumerHeartbeat, ConsumerHeartbeatAnswer, GroupError, GroupResponse,
 };
-use alloc::collections::BTreeSet;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
+use raftline_proto::ordering::CollectOrdered;
 use raftline_shard::types::RequestId;
 
 /// Whether the sender of a heartbeat is a new member, an existing member, or a restarted static member.
@@ -221,7 +221,7 @@ impl ConsumerGroup {
         }
 
         if let Some(topics) = &beat.subscribed_topics {
-            after.subscribed_topics = topics.iter().cloned().collect::<BTreeSet<String>>();
+            after.subscribed_topics = topics.iter().cloned().collect_set();
         }
 
         if let Some(text) = &beat.subscribed_regex {

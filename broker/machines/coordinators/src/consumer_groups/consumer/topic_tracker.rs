@@ -9,6 +9,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::time::Monotonic;
 
 /// The kind of change to the cluster's topics.
@@ -56,7 +57,7 @@ impl TopicTracker {
         Self {
             visibility: with_regex
                 .map(|(id, _)| (id.clone(), Visibility::Unknown))
-                .collect(),
+                .collect_map(),
             ..Self::default()
         }
     }
@@ -165,7 +166,7 @@ impl ConsumerGroup {
             (id.clone(), Arc::clone(names))
         });
 
-        matches.collect()
+        matches.collect_map()
     }
 
     fn visible(&self, member_id: &str, text: &str, catalog: &mut Catalog<'_>) -> Arc<TopicNames> {
@@ -178,7 +179,7 @@ impl ConsumerGroup {
                     .targets
                     .values()
                     .flat_map(BTreeMap::keys)
-                    .collect();
+                    .collect_set();
 
                 Arc::new(
                     catalog
@@ -186,7 +187,7 @@ impl ConsumerGroup {
                         .iter()
                         .filter(|name| assigned.contains(name))
                         .cloned()
-                        .collect(),
+                        .collect_set(),
                 )
             }
         }
@@ -254,7 +255,7 @@ impl ConsumerGroup {
             .members
             .values()
             .flat_map(|member| &member.subscribed_topics)
-            .collect();
+            .collect_set();
         subscribed.extend(matched_topics(&matches));
 
         let mut digest: u64 = 0xcbf2_9ce4_8422_2325;
@@ -273,8 +274,10 @@ impl ConsumerGroup {
             }
         }
 
-        let expressions: BTreeSet<&String> =
-            self.resolved_expressions().map(|(_, text)| text).collect();
+        let expressions: BTreeSet<&String> = self
+            .resolved_expressions()
+            .map(|(_, text)| text)
+            .collect_set();
         for text in expressions {
             take(&[0xfe]);
             take(text.as_bytes());

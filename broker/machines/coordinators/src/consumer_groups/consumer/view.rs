@@ -15,6 +15,7 @@ use alloc::borrow::ToOwned;
 use alloc::collections::BTreeSet;
 use alloc::string::String;
 use core::cell::LazyCell;
+use raftline_proto::ordering::CollectOrdered;
 
 impl ConsumerGroup {
     /// Returns the state as Kafka spells it.
@@ -47,7 +48,7 @@ impl ConsumerGroup {
                 .values()
                 .flat_map(|current| [&current.assigned, &current.revoking])
         };
-        let taken = LazyCell::new(move || owned().flat_map(partitions).collect::<BTreeSet<_>>());
+        let taken = LazyCell::new(move || owned().flat_map(partitions).collect_set());
         let group_epoch = self.group_value().epoch;
 
         move |member_id, epoch| {
@@ -158,7 +159,9 @@ impl ConsumerGroup {
 
     /// Returns the topics that any member subscribes to, by name or by regex.
     pub fn subscribed_topics(&self, catalog: &mut Catalog<'_>) -> TopicNames {
-        let mut names: TopicNames = matched_topics(&self.matches(catalog)).cloned().collect();
+        let mut names: TopicNames = matched_topics(&self.matches(catalog))
+            .cloned()
+            .collect_set();
         names.extend(
             self.state
                 .members
@@ -189,7 +192,7 @@ impl ConsumerGroup {
             }
         }
 
-        let expressions: BTreeSet<&String> = self.expressions().collect();
+        let expressions: BTreeSet<&String> = self.expressions().collect_set();
         for text in expressions {
             let matched = catalog.matched(text);
 

@@ -10,6 +10,7 @@ use alloc::collections::BTreeSet;
 use alloc::string::String;
 use alloc::vec::Vec;
 use raftline_machines::machine::Output;
+use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::time::Monotonic;
 use raftline_proto::transactions::Outcome;
 use raftline_shard::types::RequestId;
@@ -59,7 +60,7 @@ impl Coordinator<'_> {
         let unfinished = candidates
             .filter(|id| self.planned(id).is_some_and(is_committing))
             .cloned()
-            .collect();
+            .collect_set();
 
         self.leader.pause = CommitPause {
             attempt: Some(attempt),

@@ -14,10 +14,10 @@ use crate::consumer_groups::record::{
 };
 use crate::consumer_groups::types::GroupProtocol;
 use alloc::borrow::ToOwned;
-use alloc::collections::BTreeSet;
 use alloc::string::String;
 use alloc::vec::Vec;
 use raftline_proto::cursor::Reader;
+use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::time::Timestamp;
 
 type EarlierRead<T> = Result<T, RecordError>;
@@ -115,7 +115,7 @@ pub(super) fn consumer_member(
             rebalance_timeout_ms: reader.u32()?,
             subscribed_topics: list(reader, SUBSCRIBED_TOPICS_MAX, 2, text)?
                 .into_iter()
-                .collect(),
+                .collect_set(),
             subscribed_regex: None,
             server_assignor: optional_text(reader)?,
             classic: None,
@@ -260,9 +260,9 @@ fn assignment(reader: &mut Reader<'_>) -> EarlierRead<Assignment> {
     let topics = list(reader, ASSIGNED_TOPICS_MAX, 6, |reader| {
         let topic = text(reader)?;
         let partitions = list(reader, ASSIGNED_PARTITIONS_MAX, 4, i32)?;
-        Ok((topic, partitions.into_iter().collect::<BTreeSet<i32>>()))
+        Ok((topic, partitions.into_iter().collect_set()))
     })?;
-    Ok(topics.into_iter().collect())
+    Ok(topics.into_iter().collect_map())
 }
 
 fn partition_epochs(reader: &mut Reader<'_>) -> EarlierRead<PartitionEpochs> {
@@ -271,9 +271,9 @@ fn partition_epochs(reader: &mut Reader<'_>) -> EarlierRead<PartitionEpochs> {
         let epochs = list(reader, ASSIGNED_PARTITIONS_MAX, 8, |reader| {
             Ok((i32(reader)?, i32(reader)?))
         })?;
-        Ok((topic, epochs.into_iter().collect()))
+        Ok((topic, epochs.into_iter().collect_map()))
     })?;
-    Ok(topics.into_iter().collect())
+    Ok(topics.into_iter().collect_map())
 }
 
 fn list<T>(
