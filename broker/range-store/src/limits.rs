@@ -25,8 +25,9 @@ pub(crate) const SPLIT_WRITTEN_BYTES_MAX: u64 = 64 << 20;
 /// The size of a region's list of moves at which its splits wait, so that its state fits an answer. It cannot change.
 pub(crate) const MOVES_BYTES_MAX: usize = 256 << 10;
 
-/// redb's cache for one region. The operating system caches the file too.
-pub(crate) const CACHE_BYTES: usize = 2 << 20;
+/// redb's cache for one region: enough for its inner pages. The operating system caches the rest. The pages are allocated
+/// by changing threads, so the allocator may hold a multiple of this.
+pub(crate) const CACHE_BYTES: usize = 512 << 10;
 
 /// The pages of a snapshot that are restored in one transaction.
 pub(crate) const RESTORE_COMMIT_PAGES: usize = 64;
