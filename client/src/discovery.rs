@@ -11,7 +11,7 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use raftline_proto::api;
 use raftline_proto::ordering::{CollectOrdered, Order};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeSet, HashMap};
 use std::future::Future;
 use std::sync::Arc;
 use tokio::task::JoinSet;
@@ -225,7 +225,7 @@ fn brokers_to_query(reply: &api::MetadataReply) -> Vec<String> {
 /// Updates the leaders in `reply` from the response `other`. A leader is copied if its term is higher, or if the terms
 /// are equal and `reply` names no leader.
 fn learn_leaders(reply: &mut api::MetadataReply, other: api::MetadataReply) {
-    let mut known: BTreeMap<u64, api::PartitionInfo> = BTreeMap::new();
+    let mut known: HashMap<u64, api::PartitionInfo> = HashMap::new();
     for partition in other.topics.into_iter().flat_map(|topic| topic.partitions) {
         known.insert(partition.group, partition);
     }

@@ -151,8 +151,8 @@ impl Admin {
     async fn ranges(
         &self,
         partitions: impl Iterator<Item = TopicPartition>,
-    ) -> BTreeMap<TopicPartition, (Offset, Offset)> {
-        let mut ranges = BTreeMap::new();
+    ) -> Vec<(TopicPartition, (Offset, Offset))> {
+        let mut ranges = Vec::new();
         let mut asked: JoinSet<Option<(TopicPartition, (Offset, Offset))>> = JoinSet::new();
         for partition in partitions {
             if asked.len() >= OFFSET_LOOKUPS_MAX {

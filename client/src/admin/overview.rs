@@ -9,7 +9,7 @@ use crate::wire::Convert;
 use futures_util::FutureExt as _;
 use raftline_proto::api::MetadataRequest;
 use raftline_proto::ordering::CollectOrdered;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeSet, HashMap};
 use tokio::task::JoinSet;
 
 impl Admin {
@@ -76,7 +76,7 @@ fn merge_responses(answers: Vec<ClusterMetadata>) -> ClusterMetadata {
         .map(|broker| broker.node)
         .collect_set();
 
-    let own_terms: BTreeMap<(u32, u64), u64> = answers
+    let own_terms: HashMap<(u32, u64), u64> = answers
         .iter()
         .flat_map(|answer| {
             answer
@@ -90,7 +90,7 @@ fn merge_responses(answers: Vec<ClusterMetadata>) -> ClusterMetadata {
                 .iter()
                 .map(move |told| ((node, told.group), told.term))
         })
-        .collect_map();
+        .collect();
 
     // Decides whether to trust a leader that another broker reported. A leader that responded without claiming the
     // partition is trusted only if the report has a later term. A leader that did not respond must be up.
@@ -136,8 +136,8 @@ struct BestReport<'a> {
 
 /// Picks the most reliable response about each Raft group. The response with the highest term wins. Among equal terms,
 /// the leader's own response is preferred, and then any response that names a leader.
-fn best_reports(answers: &[ClusterMetadata]) -> BTreeMap<u64, BestReport<'_>> {
-    let mut best: BTreeMap<u64, BestReport<'_>> = BTreeMap::new();
+fn best_reports(answers: &[ClusterMetadata]) -> HashMap<u64, BestReport<'_>> {
+    let mut best: HashMap<u64, BestReport<'_>> = HashMap::new();
     for answer in answers {
         for told in answer.topics.iter().flat_map(|topic| &topic.partitions) {
             let by_leader = told.leader_node == Some(answer.answering_node);

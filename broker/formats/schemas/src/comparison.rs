@@ -5,7 +5,8 @@
 //! relied on it may be wrong too. The pass then repeats with the known incompatibilities, until it finds no new ones.
 
 use crate::limits::{DEPTH_MAX, INCOMPATIBILITIES_MAX, STACK_BYTES, WORK_MAX};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{HashMap, HashSet};
+use std::hash::Hash;
 use std::rc::Rc;
 
 /// One reason why a reader's schema cannot read data written with another schema.
@@ -33,7 +34,7 @@ pub(crate) type ComparisonResult = Result<Vec<Incompatibility>, TooComplex>;
 /// The compatibility checks of one schema language.
 pub(crate) trait Rules {
     /// One type from each schema.
-    type Pair: Copy + Ord;
+    type Pair: Copy + Eq + Hash;
 
     /// Compares two types, and calls [`Comparison::check`] for their nested types.
     fn compare(&self, pair: Self::Pair, comparison: &mut Comparison<'_, Self>) -> ComparisonResult
@@ -44,10 +45,10 @@ pub(crate) trait Rules {
 /// The memoised results and the current path of one pass over the two schemas.
 pub(crate) struct Comparison<'r, R: Rules> {
     rules: &'r R,
-    results: BTreeMap<R::Pair, Rc<[Incompatibility]>>,
-    open: BTreeSet<R::Pair>,
+    results: HashMap<R::Pair, Rc<[Incompatibility]>>,
+    open: HashSet<R::Pair>,
     /// The pairs of types that the previous pass over the schemas found incompatible.
-    refuted: &'r BTreeMap<R::Pair, Rc<[Incompatibility]>>,
+    refuted: &'r HashMap<R::Pair, Rc<[Incompatibility]>>,
     /// Whether this pass assumed that a recursive pair of types, which was still being compared, is compatible.
     has_assumed: bool,
     work: &'r mut usize,
@@ -56,13 +57,13 @@ pub(crate) struct Comparison<'r, R: Rules> {
 
 /// Returns the incompatibilities of the `root` pair, at most [`INCOMPATIBILITIES_MAX`].
 pub(crate) fn compare<R: Rules>(rules: &R, root: R::Pair) -> ComparisonResult {
-    let mut refuted = BTreeMap::new();
+    let mut refuted = HashMap::new();
     let mut work = 0;
     loop {
         let mut round = Comparison {
             rules,
-            results: BTreeMap::new(),
-            open: BTreeSet::new(),
+            results: HashMap::new(),
+            open: HashSet::new(),
             refuted: &refuted,
             has_assumed: false,
             work: &mut work,

@@ -1,6 +1,7 @@
 //! Parses, compacts and sorts the JSON text of Avro and JSON schemas.
 
 use crate::limits::SCHEMA_BYTES_MAX;
+use crate::ordering::Order;
 use crate::{SchemaError, without_byte_order_mark};
 use serde_json::Value;
 
@@ -98,7 +99,7 @@ fn write(value: &Value, text: &mut String) {
         }
         Value::Object(members) => {
             let mut members: Vec<_> = members.iter().collect();
-            members.sort_unstable_by_key(|(name, _)| *name);
+            members.order_by_key(|(name, _)| *name);
             text.push('{');
 
             for (nth, (name, member)) in members.into_iter().enumerate() {

@@ -14,7 +14,7 @@ use raftline_services::broker::Broker;
 use raftline_services::cluster::Refused;
 use raftline_shard::image::MetadataImage;
 use raftline_shard::types::{ControllerCommand, LinkAction, LinkCommand};
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use tokio::sync::Semaphore;
@@ -25,9 +25,9 @@ pub struct LinkContext {
     pub(crate) links: Arc<Links>,
     /// The limit on operators' requests that hold responses of a source.
     pub(crate) source_operations: Semaphore,
-    pub(crate) schema_waits: Mutex<BTreeMap<String, SchemaWait>>,
+    pub(crate) schema_waits: Mutex<HashMap<String, SchemaWait>>,
     secrets_dir: Option<PathBuf>,
-    sources: Mutex<BTreeMap<String, CachedSource>>,
+    sources: Mutex<HashMap<String, CachedSource>>,
 }
 
 /// Whether changes are made, or only validated.

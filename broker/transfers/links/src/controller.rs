@@ -21,8 +21,8 @@ use raftline_kafka_client::Stability;
 use raftline_machines::links::offsets::{Barrier, Verdict};
 use raftline_proto::ids::GroupId;
 use raftline_proto::links::{CopyPhase, LinkPhase, LinkRecord};
-use raftline_proto::ordering::CollectOrdered;
-use std::collections::{BTreeMap, BTreeSet};
+use raftline_proto::ordering::{CollectOrdered, Order};
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::sleep;
@@ -33,7 +33,7 @@ struct Worker {
     link: Arc<LinkRecord>,
     schemas: SchemaCache,
     /// The latest problems of each loop. The cutover's loop has no [`Part`].
-    problems: Mutex<BTreeMap<Option<Part>, Vec<Problem>>>,
+    problems: Mutex<HashMap<Option<Part>, Vec<Problem>>>,
     missing: Arc<MissingData>,
 }
 
@@ -44,7 +44,7 @@ struct MissingData {
 }
 
 /// The subject of one loop.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
 enum Part {
     Topics,
     Offsets,
@@ -60,7 +60,7 @@ pub(crate) async fn run(context: Arc<LinkContext>) {
     let mut changes = view.changes();
     let mut tasks = JoinSet::new();
     let mut workers: Vec<(Arc<LinkRecord>, AbortHandle)> = Vec::new();
-    let mut missing_by_link: BTreeMap<String, Arc<MissingData>> = BTreeMap::new();
+    let mut missing_by_link: HashMap<String, Arc<MissingData>> = HashMap::new();
 
     loop {
         changes.borrow_and_update();
@@ -439,13 +439,14 @@ impl Worker {
         }
 
         parts.insert(part, list);
-        let all: BTreeSet<Problem> = parts.values().flatten().cloned().collect_set();
+        let mut all: Vec<Problem> = parts.values().flatten().cloned().collect();
+        all.order();
+        all.dedup();
+
         self.context
             .links
             .reports
-            .update(&self.link.name, |report| {
-                report.problems = all.into_iter().collect()
-            });
+            .update(&self.link.name, |report| report.problems = all);
     }
 }
 

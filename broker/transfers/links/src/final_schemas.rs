@@ -10,13 +10,13 @@ use crate::schemas::{self, SchemaCache};
 use crate::settings::Job;
 use crate::statuses::Statuses;
 use raftline_proto::ids::{GroupId, Offset};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use tokio::time::timeout;
 
 /// The partitions of one link whose promotion waits for the controller's copy. Each has its end on the source, and the
 /// start time of the last copy that may have begun before that end was reached.
 #[derive(Default)]
-pub(crate) struct SchemaWait(BTreeMap<GroupId, (Option<Offset>, i64)>);
+pub(crate) struct SchemaWait(HashMap<GroupId, (Option<Offset>, i64)>);
 
 type Ends = BTreeMap<GroupId, Option<Offset>>;
 

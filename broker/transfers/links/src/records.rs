@@ -21,7 +21,7 @@ use raftline_proto::links::{CopyPhase, LinkPhase, LinkRecord, TopicLink};
 use raftline_shard::image::{MetadataImage, TopicImage};
 use raftline_shard::topic_configs::Settings;
 use reader::SourceReader;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
@@ -33,7 +33,7 @@ struct Supervisor {
     /// The topics that are or were linked, as of the metadata entry `applied`.
     topics: Vec<Arc<TopicImage>>,
     applied: Index,
-    readers: BTreeMap<String, Arc<SourceReader>>,
+    readers: HashMap<String, Arc<SourceReader>>,
     copies: BTreeMap<GroupId, RunningCopy>,
 }
 
@@ -51,7 +51,7 @@ pub(crate) async fn run(context: Arc<LinkContext>) {
         memory: Arc::new(Semaphore::new(BROKER_MEMORY_BYTES)),
         topics: Vec::new(),
         applied: Index::ZERO,
-        readers: BTreeMap::new(),
+        readers: HashMap::new(),
         copies: BTreeMap::new(),
     };
 

@@ -21,15 +21,15 @@ use raftline_shard::limits::{SUBJECT_VERSIONS_MAX, SUBJECTS_MAX};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 
 /// The results of earlier copies, which spare requests. It holds only subjects that this cluster's registry accepted.
 #[derive(Default)]
 pub(crate) struct SchemaCache {
     /// The versions that are known to be equal on both clusters.
-    versions: Mutex<BTreeSet<(String, u32)>>,
+    versions: Mutex<HashSet<(String, u32)>>,
     /// The settings that were last copied, by subject. The registry's own have the empty name.
-    settings: Mutex<BTreeMap<String, SourceSettings>>,
+    settings: Mutex<HashMap<String, SourceSettings>>,
 }
 
 struct Importer<'a> {

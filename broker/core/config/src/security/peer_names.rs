@@ -2,9 +2,7 @@
 
 use crate::template::{Placeholders, Template};
 use raftline_proto::ids::NodeId;
-use raftline_proto::ordering::CollectOrdered;
 use raftline_security::certificate::Holder;
-use std::collections::BTreeSet;
 
 /// The DNS name that marks a certificate as a broker's (`--peer-tls-name`). It may contain the node id.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -38,10 +36,12 @@ impl PeerName {
     /// Compares the names literally, so that a wildcard certificate for the same domain does not identify a broker.
     /// Names of several brokers identify none, as with URIs.
     fn identify(&self, names: &[String]) -> Option<CertifiedPeer> {
-        let ids: BTreeSet<_> = names
+        let mut ids: Vec<_> = names
             .iter()
             .filter_map(|name| Some(self.0.capture(name)?.id))
-            .collect_set();
+            .collect();
+        ids.dedup();
+
         let only = ids.first().filter(|_| ids.len() == 1)?;
         Some(only.map_or(CertifiedPeer::AnyNode, CertifiedPeer::Node))
     }

@@ -2,6 +2,7 @@
 //! parses a schema and prints it again, so its text can differ from the registered one.
 
 use super::{PRIMITIVES, namespace_of};
+use crate::ordering::Order;
 use serde_json::{Map, Value};
 use std::collections::HashSet;
 
@@ -133,7 +134,7 @@ fn annotations(attributes: &mut Map<String, Value>) {
         .remove("aliases")
         .filter(|aliases| aliases[0] != Value::Null)
     {
-        aliases.sort_by_cached_key(Value::to_string);
+        aliases.order_by_key(Value::to_string);
         aliases.dedup();
         attributes.insert("aliases".to_owned(), aliases.into());
     }

@@ -30,14 +30,14 @@ pub(super) struct JsonDifference<'g> {
 
 /// Whether a node belongs to the writer's or the reader's schema. A node's position in a compared pair does not show
 /// this, because `not` swaps the two.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) enum Side {
     Writer = 0,
     Reader = 1,
 }
 
 /// A node in the writer's or the reader's schema.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct NodeRef {
     pub(super) side: Side,
     pub(super) at: NodeId,

@@ -3,8 +3,8 @@
 use super::difference::{Bound, BoundCodes, JsonComparison, JsonDifference, NodeRef, bound};
 use super::graph::{Additional, ObjectRules};
 use crate::comparison::{ComparisonResult, Incompatibility};
+use crate::ordering::Order;
 use regex::RegexBuilder;
-use std::collections::BTreeSet;
 
 /// An object schema's node and its constraints.
 type Objects<'o> = (NodeRef, &'o ObjectRules);
@@ -32,7 +32,10 @@ pub(super) fn compare(
         }
     }
 
-    let names: BTreeSet<&String> = old.properties.keys().chain(new.properties.keys()).collect();
+    let mut names: Vec<&String> = old.properties.keys().chain(new.properties.keys()).collect();
+    names.order();
+    names.dedup();
+
     for name in names {
         let judge = |comparison: &mut JsonComparison<'_, '_>| {
             property(difference, name, before, now, comparison)

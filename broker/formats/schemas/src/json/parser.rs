@@ -5,6 +5,7 @@ use super::graph::{
     Additional, ArrayRules, Criterion, JsonGraph, Node, NodeId, NumberRules, ObjectRules, Shape,
     StringRules,
 };
+use crate::ordering::inserted;
 use referencing::{Draft, Error, Resolver};
 use serde_json::{Map, Value};
 use std::collections::{HashMap, HashSet, VecDeque};
@@ -253,19 +254,13 @@ impl<'r> JsonReader<'r> {
 
     fn object(&mut self, members: &'r Members, scope: Scope<'_, 'r>) -> Result<ObjectRules, Error> {
         let mut rules = ObjectRules {
-            properties: self
-                .children(members, "properties", scope)?
-                .into_iter()
-                .collect(),
-            required: names(members.get("required")).collect(),
+            properties: inserted(self.children(members, "properties", scope)?),
+            required: inserted(names(members.get("required"))),
             patterns: self.children(members, "patternProperties", scope)?,
             additional: self.rest(members.get("additionalProperties"), scope)?,
             unevaluated: self.modern_child(members, "unevaluatedProperties", scope)?,
             dependent_names: Default::default(),
-            dependent_schemas: self
-                .children(members, "dependentSchemas", scope)?
-                .into_iter()
-                .collect(),
+            dependent_schemas: inserted(self.children(members, "dependentSchemas", scope)?),
             count_max: number(members, "maxProperties"),
             count_min: number(members, "minProperties"),
         };
@@ -280,7 +275,7 @@ impl<'r> JsonReader<'r> {
                 if dependency.is_array() {
                     rules
                         .dependent_names
-                        .insert(name.clone(), names(Some(dependency)).collect());
+                        .insert(name.clone(), inserted(names(Some(dependency))));
                 } else {
                     rules
                         .dependent_schemas

@@ -4,6 +4,7 @@
 //! because it is the default.
 
 use super::{order, printer};
+use crate::ordering::Order;
 use prost_reflect::prost_types::field_descriptor_proto::Type;
 use prost_reflect::prost_types::{
     DescriptorProto, EnumDescriptorProto, FieldDescriptorProto, FileDescriptorProto,
@@ -15,12 +16,13 @@ pub(super) fn canonical_form(mut file: FileDescriptorProto, edition: Option<&str
         &mut file.enum_type,
         &mut file.extension,
     );
-    file.service.sort_by(|one, other| one.name.cmp(&other.name));
+    file.service
+        .order_by(|one, other| one.name.cmp(&other.name));
 
     for service in &mut file.service {
         service
             .method
-            .sort_by(|one, other| one.name.cmp(&other.name));
+            .order_by(|one, other| one.name.cmp(&other.name));
     }
     order::ordered(&printer::text(&file, edition))
 }
@@ -31,15 +33,15 @@ fn scope(
     extensions: &mut [FieldDescriptorProto],
 ) {
     extensions
-        .sort_by(|one, other| (&one.extendee, one.number).cmp(&(&other.extendee, other.number)));
+        .order_by(|one, other| (&one.extendee, one.number).cmp(&(&other.extendee, other.number)));
     extensions.iter_mut().for_each(default_value);
-    enums.sort_by(|one, other| one.name.cmp(&other.name));
+    enums.order_by(|one, other| one.name.cmp(&other.name));
 
     for of in enums {
         if let Some((_, rest)) = of.value.split_first_mut() {
-            rest.sort_by_key(|value| value.number);
+            rest.order_by_key(|value| value.number);
         }
-        of.reserved_name.sort_unstable();
+        of.reserved_name.order();
         // The ranges of an enum include their end.
         merge_ranges(&mut of.reserved_range, 1, |range| {
             (&mut range.start, &mut range.end)
@@ -47,9 +49,9 @@ fn scope(
     }
 
     for message in messages {
-        message.field.sort_by_key(|field| field.number);
+        message.field.order_by_key(|field| field.number);
         message.field.iter_mut().for_each(default_value);
-        message.reserved_name.sort_unstable();
+        message.reserved_name.order();
         merge_ranges(&mut message.reserved_range, 0, |range| {
             (&mut range.start, &mut range.end)
         });
@@ -75,7 +77,7 @@ fn merge_ranges<T>(
         .drain(..)
         .map(|mut range| (*bounds(&mut range).0, range))
         .collect();
-    keyed.sort_by_key(|(start, _)| *start);
+    keyed.order_by_key(|(start, _)| *start);
     ranges.extend(keyed.into_iter().map(|(_, range)| range));
 
     ranges.dedup_by(|next, previous| {

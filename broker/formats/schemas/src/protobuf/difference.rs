@@ -7,8 +7,9 @@ use super::graph::{FieldType, Message, MessageField, MessageId, ProtobufGraph, S
 use crate::comparison::{
     Comparison, ComparisonResult, Incompatibility, Rules, TooComplex, compare,
 };
+use crate::ordering::Order;
 use prost_reflect::Cardinality;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, HashSet};
 
 pub(crate) fn incompatibilities(
     reader: &ProtobufSchema,
@@ -57,12 +58,14 @@ impl Rules for ProtobufDifference<'_> {
 
         let mut found = exclusions(old, new, comparison);
         let gone = removed_oneofs(old, new);
-        let numbers: BTreeSet<u32> = old
+        let mut numbers: Vec<u32> = old
             .fields
             .keys()
             .chain(new.fields.keys())
             .copied()
             .collect();
+        numbers.order();
+        numbers.dedup();
 
         for number in numbers {
             let fields = (old.fields.get(&number), new.fields.get(&number));
@@ -97,7 +100,7 @@ impl ProtobufDifference<'_> {
     fn field(
         &self,
         fields: (Option<&MessageField>, Option<&MessageField>),
-        gone: &BTreeSet<&str>,
+        gone: &HashSet<&str>,
         comparison: &mut ProtobufComparison<'_, '_>,
     ) -> ComparisonResult {
         let code = match fields {
@@ -234,8 +237,7 @@ fn exclusions(
             .filter(|field| field.one_of.is_none())
             .count();
 
-        let together: BTreeSet<&String> =
-            before.filter_map(|field| field.one_of.as_ref()).collect();
+        let together: HashSet<&String> = before.filter_map(|field| field.one_of.as_ref()).collect();
         if single + together.len() > 1 {
             let code = if single > 1 {
                 "MULTIPLE_FIELDS_MOVED_TO_ONEOF"
@@ -251,7 +253,7 @@ fn exclusions(
 
 /// Returns the `oneof`s that were removed together with all their fields. Such a removal counts as deliberate, and so
 /// as compatible.
-fn removed_oneofs<'m>(old: &'m Message, new: &Message) -> BTreeSet<&'m str> {
+fn removed_oneofs<'m>(old: &'m Message, new: &Message) -> HashSet<&'m str> {
     let one_ofs = |message: &'m Message| {
         message
             .fields
@@ -263,8 +265,8 @@ fn removed_oneofs<'m>(old: &'m Message, new: &Message) -> BTreeSet<&'m str> {
         .fields
         .values()
         .filter_map(|field| field.one_of.as_deref());
-    let left: BTreeSet<&str> = left.collect();
-    let survivors: BTreeSet<&str> = old
+    let left: HashSet<&str> = left.collect();
+    let survivors: HashSet<&str> = old
         .fields
         .iter()
         .filter(|(number, _)| new.fields.contains_key(number))

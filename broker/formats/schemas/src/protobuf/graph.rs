@@ -1,12 +1,13 @@
 //! A Protobuf file as a graph of its messages and of the imported messages that their fields use.
 
+use crate::ordering::inserted;
 use prost_reflect::{
     Cardinality, FieldDescriptor, FileDescriptor, Kind, MessageDescriptor, Syntax,
 };
 use std::collections::{BTreeMap, HashMap};
 
 /// The index of a message in its graph.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct MessageId(usize);
 
 /// A file's package and messages, reduced to the details that affect compatibility.
@@ -128,9 +129,7 @@ impl Builder<'_> {
         messages: impl Iterator<Item = MessageDescriptor>,
     ) -> BTreeMap<String, MessageId> {
         let messages = messages.filter(|message| !message.is_map_entry());
-        messages
-            .map(|message| (message.name().to_owned(), self.id_of(message)))
-            .collect()
+        inserted(messages.map(|message| (message.name().to_owned(), self.id_of(message))))
     }
 
     fn message(&mut self, message: &MessageDescriptor) -> Message {
@@ -143,10 +142,11 @@ impl Builder<'_> {
         Message {
             name: name.to_owned(),
             is_imported: message.parent_file() != *self.own,
-            fields: message
-                .fields()
-                .map(|field| (field.number(), self.field(&field)))
-                .collect(),
+            fields: inserted(
+                message
+                    .fields()
+                    .map(|field| (field.number(), self.field(&field))),
+            ),
             messages: self.inner(message.child_messages()),
         }
     }

@@ -4,6 +4,7 @@
 use super::dialects::WRAPPED_VALUE;
 use super::printer::{is_printed, quoted};
 use super::tokens::{Tokens, join};
+use crate::ordering::Order;
 use prost_reflect::prost::Message;
 use prost_reflect::prost_types::UninterpretedOption;
 use prost_reflect::{
@@ -47,7 +48,7 @@ impl ElementOptions {
             }
         }
 
-        undefined.sort_by(|(one, _), (other, _)| one.cmp(other));
+        undefined.order_by(|(one, _), (other, _)| one.cmp(other));
         Self { defined, undefined }
     }
 
@@ -165,7 +166,7 @@ fn rendered(value: &Value, kind: &Kind) -> Vec<String> {
             };
             let mut entries: Vec<String> = entries.iter().map(entry).collect();
 
-            entries.sort_unstable();
+            entries.order();
             return entries;
         }
         Value::Message(message) => rendered_message(message),

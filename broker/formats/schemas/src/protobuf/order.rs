@@ -3,6 +3,7 @@
 //! default.
 
 use super::tokens::Tokens;
+use crate::ordering::Order;
 
 /// Returns the file without comments or needless white space, with imports, options, reservations and fields sorted.
 pub(super) fn ordered(source: &str) -> String {
@@ -22,7 +23,7 @@ struct Statement<'t, 's> {
 fn arrange<'s>(tokens: &[&'s str], text: &mut Vec<&'s str>) {
     let mut statements = statements(tokens);
     // The sort is stable, so statements with equal keys keep their order.
-    statements.sort_by_cached_key(Statement::place);
+    statements.order_by_key(Statement::place);
 
     for statement in statements {
         let Some(body) = statement.body.filter(|_| statement.tokens[0] != "enum") else {

@@ -7,6 +7,7 @@ use super::elements::{present, take_options, walk};
 use super::options::ElementOptions;
 use super::printer::json_name;
 use crate::Validation;
+use crate::ordering::Order;
 use prost_reflect::prost::DecodeError;
 use prost_reflect::prost_types::field_descriptor_proto::{Label, Type};
 use prost_reflect::prost_types::{DescriptorProto, EnumDescriptorProto, FileDescriptorProto};
@@ -146,7 +147,7 @@ fn maps(message: &mut DescriptorProto) {
     };
 
     let mut numbers: Vec<i32> = message.field.iter().map(|field| field.number()).collect();
-    numbers.sort_unstable();
+    numbers.order();
     let is_pair = numbers == [1, 2]
         && message
             .field

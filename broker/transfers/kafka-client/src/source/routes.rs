@@ -10,7 +10,7 @@ use crate::wire::{Budget, Result};
 use futures_util::future::{BoxFuture, join_all};
 use raftline_kafka::error::ErrorCode;
 use raftline_proto::ordering::CollectOrdered;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 
 /// A partition or a group's name, which one broker is responsible for.
 pub(super) trait Owned: Clone + Ord + Send + Sync {
@@ -33,10 +33,11 @@ where
     K: Owned,
 {
     let budget = Budget::new(CALL_BYTES_MAX);
-    let mut pending: BTreeMap<K, R::Item> = items
-        .iter()
-        .map(|item| (key(item).clone(), item.clone()))
-        .collect_map();
+    // The maps hold indices into `items`, so that all kinds of request share their code.
+    let mut pending: BTreeMap<K, usize> = BTreeMap::new();
+    for (index, item) in items.iter().enumerate() {
+        pending.insert(key(item).clone(), index);
+    }
     let mut results = Outcomes::new();
 
     for attempt in 0..ATTEMPTS_MAX {
@@ -48,21 +49,23 @@ where
         }
 
         let keys: Vec<K> = pending.keys().cloned().collect();
-        let mut shares: BTreeMap<String, Vec<R::Item>> = BTreeMap::new();
+        let mut by_owner: BTreeMap<String, Vec<usize>> = BTreeMap::new();
         for (key, owner) in K::locate(pool, &keys).await? {
             match owner {
-                Ok(address) => shares
-                    .entry(address)
-                    .or_default()
-                    .push(pending[&key].clone()),
+                Ok(address) => by_owner.entry(address).or_default().push(pending[&key]),
                 Err(error) => _ = results.insert(key, Err(error)),
             }
         }
-        if shares.len() > BROKERS_MAX {
+        if by_owner.len() > BROKERS_MAX {
             return Err(ClientError::malformed("it names too many coordinators"));
         }
 
-        let shares = Vec::from_iter(shares);
+        let mut shares: Vec<(String, Vec<R::Item>)> = Vec::new();
+        for (address, indices) in by_owner {
+            let share = indices.into_iter().map(|index| items[index].clone());
+            shares.push((address, share.collect()));
+        }
+
         let responses = ask_each(pool, request, &shares, &budget).await;
         for ((_, items), response) in shares.iter().zip(responses) {
             let keys = items.iter().map(key);
@@ -156,11 +159,11 @@ impl Owned for TopicPartition {
 
         Box::pin(async move {
             let metadata = pool.metadata(Some(&names)).await?;
-            let topics: BTreeMap<_, _> = metadata
+            let topics: HashMap<_, _> = metadata
                 .topics
                 .iter()
                 .map(|topic| (topic.name.as_str(), topic))
-                .collect_map();
+                .collect();
 
             let leader = |partition: &Self| -> Result<String> {
                 let topic = topics

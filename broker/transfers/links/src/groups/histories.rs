@@ -10,9 +10,8 @@ use crate::statuses::Statuses;
 use raftline_admin::links::status::CopyState;
 use raftline_kafka_client::{EpochEnd, EpochQuery, TopicMetadata, TopicPartition};
 use raftline_proto::ids::{GroupId, Offset};
-use raftline_proto::ordering::CollectOrdered;
 use raftline_shard::image::TopicImage;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 /// A running copy in which an offset has changed.
@@ -98,11 +97,11 @@ pub(super) async fn confirm(
         .await
         .map_err(|cause| unreadable("the source's leader epochs", "", &cause))?;
 
-    let topics: BTreeMap<&str, &TopicMetadata> = metadata
+    let topics: HashMap<&str, &TopicMetadata> = metadata
         .topics
         .iter()
         .map(|topic| (topic.name.as_str(), topic))
-        .collect_map();
+        .collect();
     for (group, candidate) in candidates {
         let name = candidate.topic.name.as_str();
         let end = ends.remove(&candidate.partition).and_then(Result::ok);

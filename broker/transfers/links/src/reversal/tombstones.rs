@@ -10,7 +10,7 @@ use raftline_proto::link_api::LinkedTopic;
 use raftline_shard::image::{MetadataImage, TopicImage};
 use raftline_shard::limits::ADOPTION_TIMES_LEVEL;
 use raftline_shard::topic_configs::Settings;
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::sync::Arc;
 use tokio::time::timeout;
 
@@ -57,8 +57,8 @@ pub(super) async fn warn_of_expired(
 }
 
 /// Returns the `delete.retention.ms` of the topics that the source compacts. It omits those that cannot be read.
-async fn source_retentions(source: &Source, topics: &[Arc<TopicImage>]) -> BTreeMap<String, i64> {
-    let mut retentions = BTreeMap::new();
+async fn source_retentions(source: &Source, topics: &[Arc<TopicImage>]) -> HashMap<String, i64> {
+    let mut retentions = HashMap::new();
     for chunk in topics.chunks(NAMES_AT_ONCE) {
         let names: Vec<String> = chunk.iter().map(|topic| topic.name.clone()).collect();
         let described = source.topic_configs(&names).await.unwrap_or_default();
