@@ -62,6 +62,14 @@ pub(crate) async fn unary<T: Default>(pieces: Vec<Bytes>) -> Result<Response<T>,
 impl MessageSender {
     /// Creates a response and the sender of its messages. `unsent` only satisfies tonic's signatures.
     pub fn open<T>(unsent: T) -> (Self, Response<T>) {
+        let (sender, body) = Self::with_body();
+        let mut response = Response::new(unsent);
+        response.extensions_mut().insert(body);
+
+        (sender, response)
+    }
+
+    fn with_body() -> (Self, OwnBody) {
         let (queue, receiver) = mpsc::unbounded_channel();
         let body = TableBody {
             queue: receiver,
@@ -69,15 +77,10 @@ impl MessageSender {
             written: None,
         };
         let frames = unfold(Some(body), |body| async { Some(body?.next_frame().await) });
-
-        let mut response = Response::new(unsent);
         let body = Body::new(StreamBody::new(frames));
-        response
-            .extensions_mut()
-            .insert(OwnBody(Arc::new(Mutex::new(body))));
 
         let space = Arc::new(Semaphore::new(STREAM_QUEUED_BYTES as usize));
-        (Self { queue, space }, response)
+        (Self { queue, space }, OwnBody(Arc::new(Mutex::new(body))))
     }
 
     /// Queues the message that is the concatenation of `pieces`, and waits while the client is not reading.

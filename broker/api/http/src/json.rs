@@ -245,57 +245,62 @@ pub(crate) struct JsonBody<T>(pub(super) T);
 impl<S: Send + Sync, T: DeserializeOwned> FromRequest<S> for JsonBody<T> {
     type Rejection = HttpError;
 
-    async fn from_request(request: Request, state: &S) -> Result<Self, HttpError> {
-        let kind = request
-            .headers()
-            .get(header::CONTENT_TYPE)
-            .map(|kind| kind.to_str().unwrap_or_default());
-        let kind = kind
-            .and_then(|kind| kind.split(';').next())
-            .map(|kind| kind.trim().to_ascii_lowercase());
-        if let Some(kind) = kind
-            && !MEDIA_TYPES.contains(&kind.as_str())
-            && kind != "application/octet-stream"
-        {
-            let text = format!(
-                "HTTP 415 Unsupported Media Type: send the body with the header Content-Type: {MEDIA_TYPE}"
-            );
-            return Err(HttpError::new(
-                StatusCode::UNSUPPORTED_MEDIA_TYPE,
-                415,
-                text,
-            ));
-        }
-
-        let bytes =
-            Bytes::from_request(request, state)
-                .await
-                .map_err(|error| match error.status() {
-                    StatusCode::PAYLOAD_TOO_LARGE => HttpError::new(
-                        StatusCode::PAYLOAD_TOO_LARGE,
-                        413,
-                        format!(
-                            "the body exceeds the limit of {} bytes",
-                            limits::HTTP_BODY_BYTES_MAX
-                        ),
-                    ),
-                    _ => HttpError::malformed(error.body_text()),
-                })?;
-
-        if bytes
-            .trim_ascii_start()
-            .first()
-            .is_some_and(|first| *first != b'{')
-        {
-            return Err(HttpError::malformed(
-                "invalid JSON body: it must be an object",
-            ));
-        }
-
+    async fn from_request(request: Request, _: &S) -> Result<Self, HttpError> {
+        let bytes = object_bytes(request).await?;
         let read = serde_json::from_slice(&bytes);
         read.map(Self)
             .map_err(|error| HttpError::malformed(format!("invalid JSON body: {error}")))
     }
+}
+
+/// Reads a body that must be a JSON object. It is not generic, so that it is compiled once for all types of body.
+async fn object_bytes(request: Request) -> Result<Bytes, HttpError> {
+    let kind = request
+        .headers()
+        .get(header::CONTENT_TYPE)
+        .map(|kind| kind.to_str().unwrap_or_default());
+    let kind = kind
+        .and_then(|kind| kind.split(';').next())
+        .map(|kind| kind.trim().to_ascii_lowercase());
+    if let Some(kind) = kind
+        && !MEDIA_TYPES.contains(&kind.as_str())
+        && kind != "application/octet-stream"
+    {
+        let text = format!(
+            "HTTP 415 Unsupported Media Type: send the body with the header Content-Type: {MEDIA_TYPE}"
+        );
+        return Err(HttpError::new(
+            StatusCode::UNSUPPORTED_MEDIA_TYPE,
+            415,
+            text,
+        ));
+    }
+
+    let bytes = Bytes::from_request(request, &())
+        .await
+        .map_err(|error| match error.status() {
+            StatusCode::PAYLOAD_TOO_LARGE => HttpError::new(
+                StatusCode::PAYLOAD_TOO_LARGE,
+                413,
+                format!(
+                    "the body exceeds the limit of {} bytes",
+                    limits::HTTP_BODY_BYTES_MAX
+                ),
+            ),
+            _ => HttpError::malformed(error.body_text()),
+        })?;
+
+    if bytes
+        .trim_ascii_start()
+        .first()
+        .is_some_and(|first| *first != b'{')
+    {
+        return Err(HttpError::malformed(
+            "invalid JSON body: it must be an object",
+        ));
+    }
+
+    Ok(bytes)
 }
 
 pub(crate) async fn no_such_path(uri: Uri) -> HttpError {

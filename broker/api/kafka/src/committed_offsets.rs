@@ -30,9 +30,8 @@ use raftline_kafka::kafka_protocol::messages::{
 use raftline_kafka::uuid::Uuid;
 use raftline_proto::access::Operation;
 use raftline_proto::ids::TopicId;
-use raftline_proto::ordering::CollectOrdered;
 use raftline_shard::image::MetadataImage;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{HashMap, HashSet, VecDeque};
 
 /// Handles OffsetCommit. Responds once the offsets are committed in the log, like any record.
 pub(crate) async fn commit(
@@ -175,9 +174,9 @@ pub(crate) fn resolve_topics<'a>(
     listener: &ListenerState,
     call: &Call,
     topics: impl Iterator<Item = (&'a mut TopicName, Option<Uuid>)>,
-) -> BTreeMap<TopicName, i16> {
+) -> HashMap<TopicName, i16> {
     let image = listener.broker.view.image();
-    let mut rejected = BTreeMap::new();
+    let mut rejected = HashMap::new();
 
     for (name, id) in topics {
         if let Some(id) = id {
@@ -208,11 +207,11 @@ fn denied<'a>(
     listener: &ListenerState,
     call: &Call,
     topics: impl Iterator<Item = &'a TopicName>,
-) -> BTreeSet<TopicName> {
+) -> HashSet<TopicName> {
     topics
         .filter(|name| listener.require_topic(call, Operation::Read, name).is_err())
         .cloned()
-        .collect_set()
+        .collect()
 }
 
 pub(crate) fn topic_partition(topic: &TopicName, partition: i32) -> TopicPartition {

@@ -15,7 +15,7 @@ use raftline_proto::ids::GroupId;
 use raftline_proto::ordering::{CollectOrdered, Order};
 use raftline_shard::controller::broker_configs::is_cordoned;
 use raftline_shard::image::TopicImage;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 /// Handles DescribeLogDirs. As in Kafka, partitions without a replica on this broker are omitted.
@@ -78,7 +78,7 @@ fn asked(
     match request.topics {
         Some(topics) => {
             let mut asked: Vec<(Arc<TopicImage>, BTreeSet<i32>)> = Vec::new();
-            let mut positions = BTreeMap::new();
+            let mut positions = HashMap::new();
             for wanted in topics {
                 let Some(topic) = metadata::topic(listener, &wanted.topic) else {
                     continue;

@@ -16,12 +16,11 @@ use raftline_kafka::kafka_protocol::messages::{
 use raftline_kafka::uuid::Uuid;
 use raftline_proto::ids::{GroupId, NodeId};
 use raftline_proto::metadata::BrokerRecord;
-use raftline_proto::ordering::CollectOrdered;
 use raftline_services::inquiry::Inquiry;
 use raftline_services::inquiry::documents::ReplicaLogState;
 use raftline_services::replicas::ReplicaReport;
 use raftline_services::request::GRPC;
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 
 /// The name under which Kafka's tools ask for the metadata log.
 const METADATA_TOPIC: &str = "__cluster_metadata";
@@ -112,13 +111,13 @@ async fn metadata_partition(
         .forwarder
         .inquire_all::<Vec<Option<ReplicaLogState>>>(members, &inquiry)
         .await;
-    let logs: BTreeMap<NodeId, (u64, u64)> = answers
+    let logs: HashMap<NodeId, (u64, u64)> = answers
         .into_iter()
         .filter_map(|(node, answer)| match answer.ok()?.pop()?? {
             ReplicaLogState::Open { last, commit, .. } => Some((node, (last, commit))),
             ReplicaLogState::Closed { .. } => None,
         })
-        .collect_map();
+        .collect();
     let (_, committed) = *logs.get(&leader).ok_or_else(no_leader)?;
     let image = broker.view.image();
     let now = broker.clock.now().wall.get();

@@ -12,9 +12,9 @@ use raftline_kafka::kafka_protocol::messages::{
     DescribeClientQuotasResponse, alter_client_quotas_request,
 };
 use raftline_kafka::unauthorized::quota_result;
-use raftline_proto::access::{AccessRecord, QuotaEntity, QuotaRate};
+use raftline_proto::access::{AccessRecord, QuotaEntity, QuotaKind, QuotaRate};
+use raftline_proto::ordering::Order;
 use raftline_shard::controller::access::check;
-use std::collections::BTreeMap;
 
 /// Handles DescribeClientQuotas. Returns the quota entities that match every component (user, client id or IP address)
 /// of the filter. A strict filter excludes entities that have components which the filter does not name.
@@ -63,7 +63,8 @@ async fn entries(
         .await
         .map_err(errors::controller_error)?;
 
-    let mut found: BTreeMap<&QuotaEntity, Vec<ValueData>> = BTreeMap::new();
+    // The quotas are ordered by entity.
+    let mut found: Vec<(&QuotaEntity, Vec<ValueData>)> = Vec::new();
     for ((entity, kind), rate) in &access.quotas {
         let has = |part: &ComponentData| {
             entity.parts().any(|own| {
@@ -73,11 +74,13 @@ async fn entries(
         };
 
         if parts.iter().all(has) && (!request.strict || entity.parts().count() == parts.len()) {
-            found.entry(entity).or_default().push(
-                ValueData::default()
-                    .with_key(text(kind.name()))
-                    .with_value(rate.get()),
-            );
+            let value = ValueData::default()
+                .with_key(text(kind.name()))
+                .with_value(rate.get());
+            match found.last_mut() {
+                Some((last, values)) if *last == entity => values.push(value),
+                _ => found.push((entity, vec![value])),
+            }
         }
     }
 
@@ -134,7 +137,7 @@ fn changes(entry: &alter_client_quotas_request::EntryData) -> Result<Vec<AccessR
             .map(|part| (&*part.entity_type, part.entity_name.as_deref())),
     )?;
 
-    let mut changes = BTreeMap::new();
+    let mut changes: Vec<(QuotaKind, AccessRecord)> = Vec::new();
     for asked in &entry.ops {
         if &*asked.key == MUTATION_RATE && entity.ip.is_none() {
             (!asked.remove)
@@ -156,14 +159,17 @@ fn changes(entry: &alter_client_quotas_request::EntryData) -> Result<Vec<AccessR
         };
 
         check(&change).map_err(|error| error.to_string())?;
-        if changes.insert(kind, change).is_some() {
+        if changes.iter().any(|(earlier, _)| *earlier == kind) {
             return Err(format!(
                 "the quota {kind} appears in the request more than once"
             ));
         }
+
+        changes.push((kind, change));
     }
 
-    Ok(changes.into_values().collect())
+    changes.order_by_key(|(kind, _)| *kind);
+    Ok(changes.into_iter().map(|(_, change)| change).collect())
 }
 
 fn warn_of_mutation_rate(listener: &ListenerState, entry: &alter_client_quotas_request::EntryData) {

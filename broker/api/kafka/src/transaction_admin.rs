@@ -21,10 +21,9 @@ use raftline_kafka::kafka_protocol::messages::describe_transactions_response::{
 use raftline_kafka::transactions::{described_producers, written_markers};
 use raftline_proto::access::Operation::{Describe, Read};
 use raftline_proto::access::Resource;
-use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::time::Timestamp;
 use raftline_services::transactions::{ProducerSummary, Reach};
-use std::collections::BTreeSet;
+use std::collections::HashSet;
 use std::sync::Arc;
 
 /// The states that Kafka has, and that a Raftline coordinator never reports.
@@ -38,7 +37,7 @@ pub(crate) async fn describe_producers(
     request: m::DescribeProducersRequest,
 ) -> m::DescribeProducersResponse {
     let mut results = Vec::new();
-    let mut seen = BTreeSet::new();
+    let mut seen = HashSet::new();
     for topic in &request.topics {
         for index in &topic.partition_indexes {
             let describing = async {
@@ -190,11 +189,7 @@ pub(crate) async fn list(
         Err(error) => return answer.with_error_code(error.code()),
     };
 
-    let producers: BTreeSet<i64> = request
-        .producer_id_filters
-        .iter()
-        .map(|id| id.0)
-        .collect_set();
+    let producers: HashSet<i64> = request.producer_id_filters.iter().map(|id| id.0).collect();
     let started_before = listener
         .broker
         .clock

@@ -5,7 +5,7 @@ use crate::limits::CLIENT_FILTERS_MAX;
 use crate::local_commands::{shown, subcommand, unknown_subcommand};
 use crate::session::{Refusal, Session};
 use raftline_proto::access::Operation;
-use raftline_proto::ordering::CollectOrdered;
+use raftline_proto::ordering::{CollectOrdered, Order};
 use raftline_proto::resp::parse_integer;
 use raftline_proto::resp::reply::ReplyWriter;
 use raftline_shard::topic_configs::tables::TableKind;
@@ -205,6 +205,7 @@ impl Session {
                 && status.principal.as_deref().is_some_and(uses_table)
         });
 
+        clients.order_by_key(|entry| entry.id);
         clients
     }
 

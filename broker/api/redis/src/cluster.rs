@@ -16,7 +16,7 @@ use raftline_proto::time::Monotonic;
 use raftline_services::broker::Broker;
 use raftline_services::inquiry::Inquiry;
 use raftline_services::tables::pipeline::RedisTable;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Range;
 use std::sync::Arc;
 use tokio::sync::{Mutex, watch};
@@ -193,7 +193,7 @@ pub(crate) async fn answer(
     let id = |node: NodeId| format!("{:08x}{:032x}", node.0, table.topic.id.0);
 
     // One pass over the regions, so that a change of leader cannot leave a region with no master or with two.
-    let mut slots = BTreeMap::<_, Vec<_>>::new();
+    let mut slots = HashMap::<_, Vec<_>>::new();
     for region in table.map.regions() {
         slots
             .entry(nodes.master(broker, table.partition(region.partition)))

@@ -47,7 +47,7 @@ use raftline_proto::time::Monotonic;
 use raftline_services::broker::Broker;
 use raftline_tables::redis::ScriptCache;
 use statistics::SharedStatistics;
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::Semaphore;
@@ -62,9 +62,9 @@ struct RedisListener {
     /// The number of connections so far, which is also the last client id.
     accepted: AtomicU64,
     /// The open connections, by id.
-    clients: Mutex<BTreeMap<u64, Arc<ClientEntry>>>,
+    clients: Mutex<HashMap<u64, Arc<ClientEntry>>>,
     /// By table name.
-    statistics: Mutex<BTreeMap<Arc<str>, SharedStatistics>>,
+    statistics: Mutex<HashMap<Arc<str>, SharedStatistics>>,
     /// The scripts of this broker's clients, by table name and digest.
     scripts: Mutex<ScriptCache<(Arc<str>, ScriptDigest)>>,
     /// One permit for each byte that subscriptions may still use.

@@ -99,9 +99,22 @@ impl TableCall {
         request: Request<T>,
         needs: Needs,
     ) -> Result<(Self, T), Status> {
+        let (headers, extensions, message) = request.into_parts();
+        let head = Request::from_parts(headers, extensions, ());
+        let call = Self::from_head(broker, head, needs).await?;
+
+        Ok((call, message))
+    }
+
+    /// Does the work of [`Self::open`]. It is not generic, so that it is compiled once for all types of message.
+    async fn from_head(
+        broker: &Arc<Broker>,
+        request: Request<()>,
+        needs: Needs,
+    ) -> Result<Self, Status> {
         let context = context(&request)?;
         let account = table_body::account_of(&request)?;
-        let (headers, mut extensions, message) = request.into_parts();
+        let (headers, mut extensions, ()) = request.into_parts();
         let is_of_etcd = &*context.listener == ETCD;
         let name = match headers.get(TABLE_HEADER).filter(|_| !is_of_etcd) {
             Some(name) => String::from_utf8_lossy(name.as_bytes()).into_owned(),
@@ -141,19 +154,16 @@ impl TableCall {
             .get("hasleader")
             .is_some_and(|value| value == "true");
 
-        Ok((
-            Self {
-                broker: Arc::clone(broker),
-                context,
-                group,
-                account,
-                name,
-                login: extensions.remove(),
-                needs,
-                requires_leader,
-            },
-            message,
-        ))
+        Ok(Self {
+            broker: Arc::clone(broker),
+            context,
+            group,
+            account,
+            name,
+            login: extensions.remove(),
+            needs,
+            requires_leader,
+        })
     }
 
     /// Checks the login, the binding and the permissions again, because they can change while a stream is open.

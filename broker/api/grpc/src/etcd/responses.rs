@@ -6,6 +6,7 @@ use crate::ReplyStream;
 use crate::table_body::MessageSender;
 use bytes::Bytes;
 use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
 use prost::Message;
 use raftline_services::tables::pages::PageReader;
 use std::marker::PhantomData;
@@ -38,19 +39,8 @@ impl<T: Message + 'static> Responses<T> {
             message: PhantomData,
         };
 
-        let work = Box::pin(work(Arc::clone(&call), responses));
-        tokio::spawn(
-            async move {
-                let ended = tokio::select! {
-                    ended = call.while_usable(work) => ended,
-                    () = sender.closed() => return,
-                };
-                if let Err(status) = ended {
-                    sender.fail(status);
-                }
-            }
-            .boxed(),
-        );
+        let work = work(Arc::clone(&call), responses).boxed();
+        spawn_work(call, sender, work);
 
         response
     }
@@ -76,4 +66,24 @@ impl<T: Message + 'static> Responses<T> {
     pub async fn drained(&self) {
         self.sender.drained().await;
     }
+}
+
+/// Runs a stream's work until it ends or the client closes the stream. It is compiled once for all streams.
+fn spawn_work(
+    call: Arc<TableCall>,
+    sender: MessageSender,
+    work: BoxFuture<'static, Result<(), Status>>,
+) {
+    tokio::spawn(
+        async move {
+            let ended = tokio::select! {
+                ended = call.while_usable(work) => ended,
+                () = sender.closed() => return,
+            };
+            if let Err(status) = ended {
+                sender.fail(status);
+            }
+        }
+        .boxed(),
+    );
 }

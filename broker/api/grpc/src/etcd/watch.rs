@@ -19,10 +19,11 @@ use raftline_proto::etcdserverpb::watch_server::Watch;
 use raftline_proto::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
 use raftline_proto::mvccpb::Event;
 use raftline_proto::mvccpb::event::EventType;
+use raftline_proto::ordering::Order;
 use raftline_proto::table::{EventPaging, PagedAnswer, WatchEvents, WatchPoll};
 use raftline_services::admission::response_memory::ResponseMemory;
 use raftline_tables::tables::limits::{MESSAGE_BYTES_MAX, REQUEST_BYTES_MAX};
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::sync::Arc;
 use tokio::time::{Instant, sleep_until};
 use tokio_stream::Stream;
@@ -57,7 +58,7 @@ impl Watch for EtcdService {
 struct WatchSession {
     call: Arc<TableCall>,
     responses: Responses<WatchResponse>,
-    watchers: BTreeMap<i64, Watcher>,
+    watchers: HashMap<i64, Watcher>,
     /// One poll for each watch.
     polls: FuturesUnordered<BoxFuture<'static, FinishedPoll>>,
     /// The lowest id that the broker may still choose for a watch.
@@ -248,7 +249,10 @@ impl WatchSession {
         };
 
         let through = current.max(furthest);
-        for id in self.watchers.keys().copied().collect::<Vec<_>>() {
+        let mut ids: Vec<i64> = self.watchers.keys().copied().collect();
+        ids.order();
+
+        for id in ids {
             while let Some(poll) = self
                 .watchers
                 .get(&id)

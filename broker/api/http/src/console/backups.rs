@@ -8,9 +8,9 @@ use raftline_admin::OperationError;
 use raftline_admin::inspection::answer_cache::RecentAnswers;
 use raftline_admin::operations::backups as operations;
 use raftline_proto::backup_api as pb;
-use raftline_proto::ordering::{CollectOrdered, Order};
+use raftline_proto::ordering::Order;
 use serde::Serialize;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ pub(super) struct BucketAnswers {
     backups: RecentAnswers<(), Result<pb::ListBackupsResponse, OperationError>>,
     descriptions: RecentAnswers<String, Result<pb::DescribeBackupResponse, OperationError>>,
     /// By the id of each listed backup. A backup never changes, so its description is read once.
-    omissions: tokio::sync::Mutex<BTreeMap<String, BackupOmissions>>,
+    omissions: tokio::sync::Mutex<HashMap<String, BackupOmissions>>,
     uploads: RecentAnswers<(), Result<pb::DescribeBucketResponse, OperationError>>,
 }
 
@@ -99,7 +99,7 @@ pub(super) async fn list(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
     let (total, shown) = query.window(backups.iter().rev());
 
     let mut omissions = viewer.console.bucket.omissions.lock().await;
-    let listed: BTreeSet<&String> = backups.iter().map(|backup| &backup.id).collect_set();
+    let listed: HashSet<&String> = backups.iter().map(|backup| &backup.id).collect();
     omissions.retain(|id, _| listed.contains(id));
 
     let mut rows = Vec::new();

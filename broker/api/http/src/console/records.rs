@@ -14,7 +14,7 @@ use raftline_admin::inspection::excerpts::Excerpt;
 use raftline_proto::access::{Operation, QuotaKind};
 use raftline_proto::batch::{BatchError, BatchHeader, BatchView, Codec, Record};
 use raftline_proto::ids::NodeId;
-use raftline_proto::ordering::CollectOrdered;
+use raftline_proto::ordering::{CollectOrdered, Order};
 use raftline_services::inquiry::{BrowseFrom, Inquiry, InquiryError};
 use serde::Serialize;
 use serde_json::value::{RawValue, to_raw_value};
@@ -40,7 +40,7 @@ struct PartitionScan {
 }
 
 /// Each partition's finished scan, or a message that explains why it was not read.
-type ScanOutcomes = BTreeMap<usize, Result<PartitionScan, String>>;
+type ScanOutcomes = Vec<(usize, Result<PartitionScan, String>)>;
 
 #[derive(Serialize)]
 #[cfg_attr(test, derive(ts_rs::TS))]
@@ -245,6 +245,7 @@ async fn scan_all(
         }
     }
 
+    outcomes.order_by_key(|(partition, _)| *partition);
     outcomes
 }
 
@@ -284,7 +285,7 @@ async fn scan_first(
             Err(why) => Err(why),
         };
 
-        outcomes.insert(partition, outcome);
+        outcomes.push((partition, outcome));
     }
 
     Ok(outcomes)

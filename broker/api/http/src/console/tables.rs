@@ -9,7 +9,7 @@ use raftline_proto::access::{Operation, QuotaKind, Resource};
 use raftline_proto::etcdserverpb::{
     LeaseLeasesRequest, LeaseTimeToLiveRequest, RangeRequest, RangeResponse,
 };
-use raftline_proto::ordering::{CollectOrdered, Order};
+use raftline_proto::ordering::Order;
 use raftline_proto::resp::reply::{RedisReply, decode_replies};
 use raftline_proto::resp::request::encode_command;
 use raftline_proto::table::UsageRequest;
@@ -22,7 +22,7 @@ use raftline_tables::redis::commands;
 use raftline_tables::redis::limits::DATABASES;
 use raftline_tables::tables::{Operation as TableOperation, Outcome, TableError};
 use serde::Serialize;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 
 #[derive(Serialize)]
 #[cfg_attr(test, derive(ts_rs::TS))]
@@ -196,11 +196,11 @@ pub(super) async fn locks(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
     let mut locks = BTreeMap::<_, Vec<_>>::new();
 
     // A range without values omits each key's lease, so the end of the key is compared with the live leases.
-    let live: BTreeMap<_, _> = lease_ids(viewer, query)
+    let live: HashMap<_, _> = lease_ids(viewer, query)
         .await?
         .into_iter()
         .map(|id| (format!("{id:x}").into_bytes(), id))
-        .collect_map();
+        .collect();
 
     for it in &found.kvs {
         if let Some(at) = memchr::memrchr(b'/', &it.key)

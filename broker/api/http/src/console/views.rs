@@ -14,7 +14,7 @@ use raftline_services::schemas::settings::compatibility;
 use raftline_services::schemas::{self, Deleted, WhichVersion};
 use raftline_shard::topic_configs::{CONFIG_KEYS, ValidValues, effective};
 use serde::Serialize;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 #[derive(Serialize)]
 #[cfg_attr(test, derive(ts_rs::TS))]
@@ -300,14 +300,20 @@ pub(super) async fn schema(
 
 pub(super) async fn users(Viewer { broker, .. }: &Viewer, query: &ViewQuery) -> ViewResult {
     let image = broker.view.image();
-    let mut users = BTreeMap::<&str, Vec<&str>>::new();
+
+    // The credentials are ordered by user.
+    let mut users: Vec<(&str, Vec<&str>)> = Vec::new();
     for (user, mechanism) in image
         .access
         .credentials
         .keys()
         .filter(|(user, _)| user.contains(&query.filter))
     {
-        users.entry(user).or_default().push(mechanism.name());
+        let user: &str = user;
+        match users.last_mut() {
+            Some((last, mechanisms)) if *last == user => mechanisms.push(mechanism.name()),
+            _ => users.push((user, vec![mechanism.name()])),
+        }
     }
 
     let (total, shown) = query.window(users);

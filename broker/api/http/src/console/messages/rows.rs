@@ -11,7 +11,7 @@ use raftline_codec::{
 };
 use raftline_proto::batch;
 use serde::Serialize;
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 
 #[derive(Serialize)]
 #[cfg_attr(test, derive(ts_rs::TS))]
@@ -68,7 +68,7 @@ pub(super) struct Selector<'a> {
     selection: &'a Selection,
     codecs: Codecs,
     /// The reasons why schemas could not be loaded, by id.
-    failures: BTreeMap<u32, String>,
+    failures: HashMap<u32, String>,
 }
 
 impl Selection {
@@ -110,7 +110,7 @@ impl<'a> Selector<'a> {
             viewer,
             selection,
             codecs: Codecs::new(),
-            failures: BTreeMap::new(),
+            failures: HashMap::new(),
         }
     }
 
