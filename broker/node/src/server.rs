@@ -354,7 +354,7 @@ fn start_engine(
         reserve_bytes: config.disk_reserve_bytes,
     };
 
-    Ok(Engine::start(options, |_| peers.outbox())?)
+    Ok(peers.start_engine(options)?)
 }
 
 async fn stop_engine(engine: Engine) {

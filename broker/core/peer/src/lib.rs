@@ -43,6 +43,7 @@ use raftline_config::security::PeerConnector;
 use raftline_engine::threads::handle::Shards;
 use raftline_engine::threads::heartbeat::{HeartbeatEvent, HeartbeatSender};
 use raftline_engine::view::NodeView;
+use raftline_engine::{Engine, EngineError, EngineOptions};
 use raftline_identity::{Identity, IdentityError};
 use raftline_proto::ids::{BootId, NodeId};
 use raftline_proto::ordering::CollectOrdered;
@@ -186,6 +187,16 @@ impl Peers {
     #[must_use]
     pub fn outbox(&self) -> Outbox {
         Outbox::new(Arc::clone(&self.shared.known))
+    }
+
+    /// Starts an engine that sends to these peers. It is neither generic nor inlined, so that the data path is compiled
+    /// at this crate's optimisation level and not at the caller's.
+    ///
+    /// # Errors
+    /// Fails if a shard's state cannot be read or a thread cannot be started.
+    #[inline(never)]
+    pub fn start_engine(&self, options: EngineOptions) -> Result<Engine, EngineError> {
+        Engine::start(options, |_| self.outbox())
     }
 
     /// Spawns tasks on `tasks` that keep connections to all peers until `stop`, including brokers that later appear in
