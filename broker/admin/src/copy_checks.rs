@@ -17,7 +17,7 @@ use raftline_services::local_node::LocalNode;
 use raftline_shard::types::{CopyCheck, Event};
 use raftline_storage::{RealDisk, Scrub, Suspect, logs_dir};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -42,7 +42,7 @@ pub(crate) struct CopyChecks {
     shards: Shards,
     /// The requested checksum checks, by Raft group and assignment epoch (the number of changes to the partition's
     /// desired replicas).
-    states: Mutex<BTreeMap<(GroupId, u64), watch::Receiver<ScrubState>>>,
+    states: Mutex<HashMap<(GroupId, u64), watch::Receiver<ScrubState>>>,
     /// A semaphore that allows only one log to be verified at a time.
     disk: Semaphore,
 }

@@ -21,7 +21,7 @@ use raftline_services::machines::monitor::MachineMonitor;
 use raftline_services::replicas::ReplicaReport;
 use raftline_shard::controller::internal_topics::AUDIT;
 use raftline_shard::limits::ACCESS_LEVEL;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
@@ -409,7 +409,7 @@ impl Health {
     /// Asks the other brokers in which Raft groups they can vote and serve now, omitting brokers that hang or do not
     /// respond. The lists of in-sync replicas cannot answer this. A replica can be in sync but barred from voting
     /// because its stored Raft votes were lost, and the metadata group has no in-sync list.
-    async fn ask_peers(&self) -> BTreeMap<NodeId, PeerAbilities> {
+    async fn ask_peers(&self) -> HashMap<NodeId, PeerAbilities> {
         let goes_on = |node: &NodeId| self.broker.view.condition(*node).stuck.is_empty();
         let told = self
             .broker
@@ -417,7 +417,7 @@ impl Health {
             .terms_on(self.broker.view.alive().into_iter().filter(goes_on))
             .await;
 
-        let mut peers = BTreeMap::new();
+        let mut peers = HashMap::new();
         for (node, told) in told {
             let abilities = match told {
                 Ok(told) => PeerAbilities {
@@ -462,24 +462,24 @@ impl Health {
         let image = self.broker.view.image();
         self.machines.wait_until_followed(image.applied).await;
 
-        let mut behind = BTreeMap::new();
+        let mut behind = Vec::new();
         for topic in image.topics.iter() {
             for (record, at) in topic.partitions.iter().zip(0..) {
                 if record.replicas.contains(&own) {
-                    behind.insert(record.group, (topic.id, at, format!("{}/{at}", topic.name)));
+                    behind.push((record.group, topic.id, at, format!("{}/{at}", topic.name)));
                 }
             }
         }
 
-        let mut log_ends = BTreeMap::new();
+        let mut log_ends = HashMap::new();
         let mut changes = self.broker.view.changes();
         loop {
             changes.borrow_and_update();
-            let mut left = BTreeMap::new();
+            let mut left = Vec::new();
             let mut names = BTreeMap::new();
             let image = self.broker.view.image();
 
-            for (group, (topic, at, name)) in behind {
+            for (group, topic, at, name) in behind {
                 // The topic may have been deleted, or the replica moved away.
                 let record = image
                     .topics
@@ -498,14 +498,14 @@ impl Health {
                     }
                     Progress::Leaderless => {}
                 }
-                left.insert(group, (topic, at, name));
+                left.push((group, topic, at, name));
             }
 
             behind = left;
 
             // A leaderless partition can only get a leader after a change of the view.
             let waits_for_others = names.is_empty();
-            *self.starting.lock() = Some(behind.keys().copied().collect_set());
+            *self.starting.lock() = Some(behind.iter().map(|(group, ..)| *group).collect_set());
             *self.behind.lock() = Some(names);
 
             if behind.is_empty() || (waits_for_others && changes.changed().await.is_err()) {

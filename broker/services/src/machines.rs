@@ -29,7 +29,7 @@ use raftline_proto::ids::{GroupId, NodeId, PartitionIndex, TopicId};
 use raftline_proto::ordering::CollectOrdered;
 use raftline_raft::types::Role;
 use raftline_shard::image::{MetadataImage, TopicImage, Topics};
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use threads::{MachineTask, MachineThreads, Pool};
 use tokio::sync::{mpsc, oneshot};
@@ -93,7 +93,7 @@ impl EngineHandles {
 #[derive(Default)]
 struct BoundTopics {
     examined: Topics,
-    bound: BTreeMap<TopicId, Arc<TopicImage>>,
+    bound: HashMap<TopicId, Arc<TopicImage>>,
 }
 
 /// The handle of one replica's task. Dropping it stops the task.

@@ -21,7 +21,7 @@ use raftline_tiering::archiver::UploadError;
 use raftline_tiering::backup::PartitionBackup;
 use raftline_tiering::backup::cut::{Answer, Parts, Step};
 use raftline_tiering::limits::BACKUP_POLL_PAUSE;
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Semaphore, watch};
@@ -45,7 +45,7 @@ pub(super) struct Leader {
 struct Session {
     attempt: u64,
     asked_at: Monotonic,
-    uploads: BTreeMap<GroupId, Upload>,
+    uploads: HashMap<GroupId, Upload>,
 }
 
 /// The task that stores one cut. Dropping it cancels the task.

@@ -7,7 +7,7 @@ use super::state::ClusterState;
 use super::wording::{self, abbreviate};
 use raftline_proto::api::PartitionInfo;
 use raftline_proto::ordering::{CollectOrdered, Order};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::fmt;
 
 /// The number of log entries by which a replica may lag before that is a health problem. Some lag is normal under load,
@@ -72,7 +72,7 @@ pub(super) fn leaderless(state: &ClusterState) -> Vec<Finding> {
 
 /// Reports the out-of-sync replicas, with one line per node. Offline replicas have their own findings.
 pub(super) fn out_of_sync(state: &ClusterState) -> Vec<Finding> {
-    let mut offline = BTreeSet::new();
+    let mut offline = HashSet::new();
     for (node, status) in state.statuses() {
         let failed = status.replicas.iter().filter(|it| !it.failure.is_empty());
         offline.extend(failed.map(|replica| (node, replica.group)));
@@ -136,7 +136,7 @@ pub(super) fn last_copies(state: &ClusterState) -> Option<Finding> {
 /// Reports replicas that are far behind their leader's commit index. It uses the last index that each replica reports
 /// itself, because the leader's record of a follower's progress may be wrong.
 pub(super) fn behind(state: &ClusterState) -> Vec<Finding> {
-    let mut committed: BTreeMap<u64, u64> = BTreeMap::new();
+    let mut committed: HashMap<u64, u64> = HashMap::new();
     for leader in state.replicas().filter(|replica| replica.role == "leader") {
         let known = committed.entry(leader.group).or_default();
         *known = leader.commit_index.max(*known);

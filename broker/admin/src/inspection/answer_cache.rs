@@ -5,13 +5,12 @@ use crate::limits::SHARED_AGE_MAX;
 use parking_lot::Mutex;
 use raftline_proto::time::Monotonic;
 use raftline_services::limits::STREAMS_MAX;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::OnceCell;
 
 /// A cache of recent answers by query, with at most one entry for each console page that can be open.
-pub struct RecentAnswers<Question, Answer>(Mutex<BTreeMap<Question, Arc<RecentAnswer<Answer>>>>);
+pub struct RecentAnswers<Question, Answer>(Mutex<Vec<(Question, Arc<RecentAnswer<Answer>>)>>);
 
 struct RecentAnswer<Answer> {
     asked: Monotonic,
@@ -24,7 +23,7 @@ impl<Question, Answer> Default for RecentAnswers<Question, Answer> {
     }
 }
 
-impl<Question: Ord, Answer> RecentAnswers<Question, Answer> {
+impl<Question: Eq, Answer> RecentAnswers<Question, Answer> {
     /// Returns a shared answer if the same query is still running, or finished less than `SHARED_AGE_MAX` ago.
     /// Otherwise runs `ask`.
     pub async fn get(
@@ -59,23 +58,24 @@ impl<Question: Ord, Answer> RecentAnswers<Question, Answer> {
         question: Question,
     ) -> Arc<RecentAnswer<Answer>> {
         let mut all = self.0.lock();
-        all.retain(|_, it| match it.answer.get() {
+        all.retain(|(_, it)| match it.answer.get() {
             Some(_) => now.since(it.asked) < age_max,
             None => Arc::strong_count(it) > 1,
         });
 
-        let new = || {
-            Arc::new(RecentAnswer {
-                asked: now,
-                answer: OnceCell::new(),
-            })
-        };
-
-        if all.len() < STREAMS_MAX || all.contains_key(&question) {
-            Arc::clone(all.entry(question).or_insert_with(new))
-        } else {
-            new()
+        if let Some((_, known)) = all.iter().find(|(asked, _)| *asked == question) {
+            return Arc::clone(known);
         }
+
+        let new = Arc::new(RecentAnswer {
+            asked: now,
+            answer: OnceCell::new(),
+        });
+        if all.len() < STREAMS_MAX {
+            all.push((question, Arc::clone(&new)));
+        }
+
+        new
     }
 }
 

@@ -22,7 +22,7 @@ use raftline_services::inquiry::documents::{BrokerOverview, BrokerReport, Cluste
 use raftline_services::inquiry::{Inquiry, InquiryError, json_text};
 use raftline_services::request::RequestContext;
 use raftline_shard::image::TopicImage;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -233,7 +233,7 @@ fn overview(broker: &Broker, nodes: Statuses, mut reports: Reports) -> ClusterOv
     let sentence = headline(&problems);
     let problems = messages(&problems);
 
-    let mut led: BTreeMap<Option<u32>, usize> = BTreeMap::new();
+    let mut led: HashMap<Option<u32>, usize> = HashMap::new();
     for partition in state.metadata.topics.iter().flat_map(|it| &it.partitions) {
         *led.entry(partition.leader_node).or_default() += 1;
     }

@@ -7,7 +7,7 @@ use raftline_proto::ordering::CollectOrdered;
 use raftline_services::broker_liveness::PARTITIONS_AT_ONCE;
 use raftline_shard::types::Event;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 
 /// The totals of some of a topic's partitions. The field names are part of the protocol between brokers.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
@@ -27,7 +27,7 @@ impl Inspection {
     pub(super) async fn own_usage(&self) -> BTreeMap<String, TopicUsage> {
         let image = self.broker.view.image();
         let own = Some(self.broker.identity.node());
-        let mut usage = BTreeMap::<&str, TopicUsage>::new();
+        let mut usage = HashMap::<&str, TopicUsage>::new();
         let mut led = Vec::new();
         let rates = self.history.lock().rates.clone();
 

@@ -1,14 +1,15 @@
 //! The progress of the linked partitions that this broker leads. Field names are part of the protocol between brokers.
 
 use parking_lot::Mutex;
+use raftline_proto::ordering::Order;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 
 /// The progress that this broker's fetchers publish.
 #[derive(Debug, Default)]
 pub struct LinkProgress {
     /// The partitions by Raft group id.
-    partitions: Mutex<BTreeMap<u64, PartitionStatus>>,
+    partitions: Mutex<HashMap<u64, PartitionStatus>>,
     /// The bytes that each link has copied on this broker since the process started.
     copied_bytes: Mutex<BTreeMap<String, u64>>,
 }
@@ -99,12 +100,16 @@ impl LinkProgress {
 
     /// Returns the partitions of one link, or of all links.
     pub fn partitions(&self, link: Option<&str>) -> Vec<PartitionStatus> {
-        self.partitions
+        let mut found: Vec<PartitionStatus> = self
+            .partitions
             .lock()
             .values()
             .filter(|status| link.is_none_or(|name| status.link == name))
             .cloned()
-            .collect()
+            .collect();
+
+        found.order_by_key(|status| status.group);
+        found
     }
 
     /// Returns the bytes that each link has copied on this broker.

@@ -10,7 +10,7 @@ use raftline_services::host;
 use raftline_services::limits;
 use raftline_services::replicas::ReplicaReport;
 use raftline_shard::types::ShardAlarm;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 
 /// The label value of the metric series that sums all topics or consumer groups that are not busy enough to get a
 /// series of their own. No topic can have this name.
@@ -21,7 +21,7 @@ pub(super) const OTHERS: &str = "(others)";
 const LAGGING_MAX: usize = 10;
 
 #[derive(Debug, Default)]
-pub(super) struct SampleSet(BTreeMap<&'static str, Vec<Sample>>);
+pub(super) struct SampleSet(HashMap<&'static str, Vec<Sample>>);
 
 impl SampleSet {
     pub(super) fn put(&mut self, name: &'static str, labels: &[&str], value: SampleValue) {

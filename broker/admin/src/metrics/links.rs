@@ -5,12 +5,12 @@ use super::{Metrics, SampleValue};
 use crate::links::report::Severity;
 use crate::links::status::CopyState;
 use crate::links::warnings::lag_seconds;
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 
 /// The sums over one link's partitions.
 #[derive(Default)]
 struct Totals {
-    partitions: BTreeMap<&'static str, u64>,
+    partitions: HashMap<&'static str, u64>,
     lag_records: u64,
     lag_seconds: u64,
 }
@@ -21,7 +21,7 @@ impl Metrics {
         let copied = self.links.progress.copied_bytes();
         let now = self.broker.clock.now().wall;
 
-        let mut links: BTreeMap<&str, Totals> = BTreeMap::new();
+        let mut links: HashMap<&str, Totals> = HashMap::new();
         for status in &summary.partitions {
             let totals = links.entry(&status.link).or_default();
             *totals.partitions.entry(label(&status.state)).or_default() += 1;

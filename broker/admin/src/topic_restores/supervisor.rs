@@ -8,7 +8,7 @@ use raftline_proto::links::TopicRestore;
 use raftline_services::tiering::restore_progress::RestoreStatus;
 use raftline_shard::image::TopicImage;
 use raftline_tiering::backup::TopicBackup;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use tokio::sync::{OnceCell, Semaphore};
@@ -32,7 +32,7 @@ pub(super) struct Task {
 }
 
 /// All that a task depends on. Any change restarts the task.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct TaskKey {
     topic: TopicId,
     partition: Option<u32>,
@@ -47,8 +47,8 @@ impl TopicRestores {
         let copy_slots = Arc::new(Semaphore::new(COPIES_MAX));
         let mut changes = self.broker.view.changes();
         let mut applied = Index::ZERO;
-        let mut jobs = BTreeMap::new();
-        let mut tasks: BTreeMap<TaskKey, JoinSet<()>> = BTreeMap::new();
+        let mut jobs = HashMap::new();
+        let mut tasks: HashMap<TaskKey, JoinSet<()>> = HashMap::new();
 
         loop {
             let current = self.broker.view.image().applied;
@@ -95,11 +95,8 @@ impl TopicRestores {
     }
 
     /// Includes finished restores, because an unsafe recovery can lose the entries that closed a copy.
-    fn current_jobs(
-        &self,
-        mut earlier: BTreeMap<TopicId, Arc<Job>>,
-    ) -> BTreeMap<TopicId, Arc<Job>> {
-        let mut jobs = BTreeMap::new();
+    fn current_jobs(&self, mut earlier: HashMap<TopicId, Arc<Job>>) -> HashMap<TopicId, Arc<Job>> {
+        let mut jobs = HashMap::new();
         for topic in self.broker.view.image().topics.iter() {
             let Some(restore) = topic.link.as_ref().and_then(|link| link.restore.clone()) else {
                 continue;
@@ -118,7 +115,7 @@ impl TopicRestores {
         jobs
     }
 
-    fn assignments(&self, jobs: &BTreeMap<TopicId, Arc<Job>>) -> BTreeMap<TaskKey, Arc<Job>> {
+    fn assignments(&self, jobs: &HashMap<TopicId, Arc<Job>>) -> BTreeMap<TaskKey, Arc<Job>> {
         let mut assignments = BTreeMap::new();
         for job in jobs.values() {
             let is_restoring = job.topic.is_linked();

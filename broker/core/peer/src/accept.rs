@@ -25,7 +25,7 @@ use raftline_proto::peer::{
 };
 use raftline_proto::time::Monotonic;
 use raftline_shard::types::{ControllerCommand, ControllerReply};
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::future::poll_fn;
 use std::io;
 use std::net::SocketAddr;
@@ -47,7 +47,7 @@ pub struct PeerService {
     controller: LocalController,
     stop: CancellationToken,
     /// Each peer's current connections. A peer can hold only one of each class, which bounds their number.
-    streams: Arc<Mutex<BTreeMap<(NodeId, ConnectionClass), ConnectionHandle>>>,
+    streams: Arc<Mutex<HashMap<(NodeId, ConnectionClass), ConnectionHandle>>>,
     /// The rate limit for logging refusals.
     refused: Arc<KeyedLogLimit>,
 }

@@ -19,7 +19,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 /// The two kinds of peer connection. They are separate so that a vote never waits behind megabytes of entries.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum ConnectionClass {
     /// A connection for Raft appends and log resets, with its number from 0. Appends without entries use it too,
     /// because a new commit index that overtook its entries would be rejected.

@@ -16,7 +16,7 @@ use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::peer::peer_frame::Frame;
 use raftline_proto::peer::{Hello, PeerFrame};
 use raftline_shard::image::MetadataImage;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::future::poll_fn;
 use std::sync::Arc;
 use tokio::task::JoinSet;
@@ -24,7 +24,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 /// The brokers that were down when the cluster removed them, and that may return.
 #[derive(Debug, Default)]
-pub(crate) struct Vacancies(Mutex<BTreeMap<NodeId, Vacancy>>);
+pub(crate) struct Vacancies(Mutex<HashMap<NodeId, Vacancy>>);
 
 #[derive(Debug)]
 struct Vacancy {

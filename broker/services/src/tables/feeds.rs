@@ -28,7 +28,7 @@ use tokio_util::sync::CancellationToken;
 /// The open feeds, by region.
 #[derive(Default)]
 pub(super) struct FeedSet {
-    open: Mutex<BTreeMap<GroupId, Arc<RegionFeed>>>,
+    open: Mutex<HashMap<GroupId, Arc<RegionFeed>>>,
     /// The memory of all unread messages.
     pub(super) backlog_bytes: Arc<AtomicUsize>,
 }

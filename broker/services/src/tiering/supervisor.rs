@@ -16,7 +16,7 @@ use raftline_shard::topic_configs::Settings;
 use raftline_shard::topic_configs::tiers::topic_uploads;
 use raftline_tiering::archiver::{UploadMode, UploadPolicy};
 use raftline_tiering::folder::Folder;
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use tokio::task::{AbortHandle, JoinSet};
@@ -24,7 +24,7 @@ use tokio::task::{AbortHandle, JoinSet};
 struct Supervisor {
     tiering: Arc<Tiering>,
     store: Arc<Store>,
-    assignments: BTreeMap<GroupId, Assignment>,
+    assignments: HashMap<GroupId, Assignment>,
     tasks: JoinSet<()>,
 }
 
@@ -44,7 +44,7 @@ impl Tiering {
             let supervisor = Supervisor {
                 tiering: Arc::clone(self),
                 store,
-                assignments: BTreeMap::new(),
+                assignments: HashMap::new(),
                 tasks: JoinSet::new(),
             };
             tasks.spawn(supervisor.run().boxed());

@@ -21,7 +21,7 @@ use raftline_proto::transactions::{Marker, Outcome, Producer, Serial};
 use raftline_shard::controller::internal_topics::{GROUPS, TRANSACTIONS};
 use raftline_shard::image::MetadataImage;
 use raftline_shard::types::{Event, OffsetQuery, Precondition, Reply};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 /// The search for orphans in one partition that this broker leads.
@@ -224,7 +224,7 @@ impl TransactionCoordinators {
     async fn open_at_coordinators(
         &self,
         image: &MetadataImage,
-    ) -> Option<BTreeMap<ProducerId, TransactionListing>> {
+    ) -> Option<HashMap<ProducerId, TransactionListing>> {
         let groups = self.coordinator_groups();
         if groups.is_empty() {
             let confirmed = self.cluster.confirmed_image(None).await.ok()??;
@@ -232,12 +232,12 @@ impl TransactionCoordinators {
                 .topics
                 .named(TRANSACTIONS.name)
                 .is_none()
-                .then(BTreeMap::new);
+                .then(HashMap::new);
         }
 
         let request = TransactionRequest::ListOpen(image.stamp()?);
         let deadline = self.links.clock.after(TRANSACTION_REQUEST_TIMEOUT);
-        let mut open = BTreeMap::new();
+        let mut open = HashMap::new();
         for group in groups {
             let Ok(TransactionResponse::Listed(listed)) =
                 self.deliver(group, &request, deadline).await

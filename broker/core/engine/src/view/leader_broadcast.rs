@@ -15,7 +15,7 @@ use crate::view::NodeView;
 use raftline_executor::payload::{PeerBody, PeerMessage, PeerSender, SendOutcome};
 use raftline_proto::ids::{GroupId, Index, NodeId};
 use raftline_proto::ordering::Order;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -44,7 +44,7 @@ pub async fn broadcast(view: Arc<NodeView>, own: NodeId, mut peers: impl PeerSen
 /// The leadership information that this broker has already sent to each peer, so that it sends only changes.
 #[derive(Default)]
 struct Announced {
-    peers: BTreeMap<NodeId, AnnouncedPeer>,
+    peers: HashMap<NodeId, AnnouncedPeer>,
     /// The peers that were reachable at the last broadcast, each with a number that changes whenever that peer
     /// reconnects.
     peer_epochs: BTreeMap<NodeId, u64>,
