@@ -7,6 +7,7 @@ pub(crate) mod escape;
 pub(crate) mod failure;
 pub mod format;
 pub mod global_options;
+pub(crate) mod grouping;
 pub mod health;
 pub(crate) mod input;
 pub mod lines;

@@ -12,7 +12,7 @@ use raftline_proto::ordering::CollectOrdered;
 use raftline_security::{files, text};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::io::{self, Write};
 use std::path::PathBuf;
 
@@ -85,7 +85,7 @@ fn deserialize_contexts<'de, D: serde::Deserializer<'de>>(
         WrittenFlag::List(texts) => (flag, texts.join(",")),
         WrittenFlag::Switch(is_on) => (flag, is_on.to_string()),
     };
-    let contexts = BTreeMap::<String, BTreeMap<String, WrittenFlag>>::deserialize(deserializer)?;
+    let contexts = HashMap::<String, HashMap<String, WrittenFlag>>::deserialize(deserializer)?;
     Ok(contexts
         .into_iter()
         .map(|(name, flags)| (name, flags.into_iter().map(saved).collect_map()))

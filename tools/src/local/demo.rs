@@ -24,9 +24,7 @@ use load::{LineResult, Load, PartitionHistory};
 use raftline_admin::findings::messages;
 use raftline_client::{Client, NewTopic, ProducerConfig};
 use raftline_proto::ids::PartitionIndex;
-use raftline_proto::ordering::CollectOrdered;
 use report::{Narrator, Progress, Report};
-use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -172,7 +170,7 @@ async fn run_to_verdict(common: &GlobalOptions, args: &DemoArgs) -> anyhow::Resu
 /// The observations from one run of the demo.
 struct Observations {
     killed_node: u32,
-    killed_partitions: BTreeSet<PartitionIndex>,
+    killed_partitions: Vec<PartitionIndex>,
     histories: Vec<PartitionHistory>,
     findings: Findings,
     caught_up: Duration,
@@ -272,7 +270,7 @@ impl Scenario<'_> {
         load: &Load,
         progress: &Progress,
         total: u64,
-    ) -> anyhow::Result<(u32, BTreeSet<PartitionIndex>)> {
+    ) -> anyhow::Result<(u32, Vec<PartitionIndex>)> {
         self.wait(load, progress, |load| {
             load.counts.acknowledged() >= total / 3 || load.is_finished()
         })
@@ -302,7 +300,7 @@ impl Scenario<'_> {
         let led = (0..PARTITIONS)
             .map(PartitionIndex)
             .filter(|partition| leader_of(*partition) == Some(node));
-        let led: BTreeSet<PartitionIndex> = led.collect_set();
+        let led: Vec<PartitionIndex> = led.collect();
         self.processes.kill(node)?;
 
         let names: Vec<String> = led.iter().map(ToString::to_string).collect();

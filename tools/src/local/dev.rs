@@ -9,7 +9,7 @@ use anyhow::Context as _;
 use clap::Args;
 use raftline_broker::free_addresses::free_addresses;
 use serde_json::json;
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::path::PathBuf;
 use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
@@ -141,7 +141,7 @@ async fn supervise(
     args: &DevArgs,
     processes: &mut Processes,
 ) -> anyhow::Result<()> {
-    let mut due = BTreeMap::new();
+    let mut due = HashMap::new();
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
         for node in 1..=args.nodes {

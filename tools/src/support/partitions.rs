@@ -82,7 +82,7 @@ pub(crate) fn check_destination(
     asked: &[u32],
 ) -> anyhow::Result<()> {
     let aim = destination(partition);
-    let is_there = aim.iter().collect_set() == asked.iter().collect_set();
+    let is_there = aim.iter().copied().collect_set() == asked.iter().copied().collect_set();
     require!(
         is_there || is_moving(partition),
         Code::Cancelled,

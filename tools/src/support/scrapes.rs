@@ -4,7 +4,7 @@ use raftline_client::descriptions::ClusterMetadata;
 use raftline_client::{Admin, ErrorCode, NodeId};
 use raftline_proto::ordering::CollectOrdered;
 use regex::Regex;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::LazyLock;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -15,7 +15,7 @@ pub(crate) struct Scrape {
     at: Instant,
     /// The metric values, keyed by metric name and then by the value of the metric's first label. The second key is
     /// empty for a metric without labels.
-    values: BTreeMap<String, BTreeMap<String, f64>>,
+    values: HashMap<String, BTreeMap<String, f64>>,
 }
 
 /// The scrapes of the brokers that responded, by node id.
@@ -89,7 +89,7 @@ impl Scrape {
                 .expect("it is a pattern")
         });
 
-        let mut values: BTreeMap<String, BTreeMap<String, f64>> = BTreeMap::new();
+        let mut values: HashMap<String, BTreeMap<String, f64>> = HashMap::new();
         for found in text
             .lines()
             .filter(|line| !line.contains("_bucket{"))

@@ -6,14 +6,14 @@ use crate::support::partitions::destination;
 use raftline_client::Admin;
 use raftline_client::descriptions::PartitionInfo;
 use raftline_proto::ids::NodeId;
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::time::Duration;
 use tokio::time::Instant;
 
 /// The time at which each partition move stalled, by Raft group. A move is stalled while the partition has no leader
 /// and one of its destination replicas is offline after a storage error.
 #[derive(Debug, Default)]
-pub(crate) struct StalledMoves(BTreeMap<u64, Instant>);
+pub(crate) struct StalledMoves(HashMap<u64, Instant>);
 
 impl StalledMoves {
     /// Checks whether one partition's move is stalled. Call it every few seconds.

@@ -9,7 +9,7 @@ use raftline_client::{Admin, ErrorCode, NodeId, SchemaName};
 use raftline_proto::access::{Acl, QuotaEntity, QuotaKind, QuotaRate};
 use raftline_proto::ordering::CollectOrdered;
 use raftline_shard::limits::FEATURE_LEVEL_MAX;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 /// The cluster's side of a comparison with the files.
 #[derive(Debug, Default)]
@@ -17,12 +17,12 @@ pub(super) struct ClusterState {
     /// The number of brokers that accept new replicas.
     pub(super) brokers: u32,
     pub(super) feature_level: u32,
-    pub(super) topics: BTreeMap<String, TopicState>,
+    pub(super) topics: HashMap<String, TopicState>,
     pub(super) acls: BTreeSet<Acl>,
     /// Whether the brokers read groups from OAuth tokens.
     pub(super) reads_groups: bool,
     pub(super) quotas: BTreeMap<(QuotaEntity, QuotaKind), QuotaRate>,
-    pub(super) subjects: BTreeMap<String, SubjectState>,
+    pub(super) subjects: HashMap<String, SubjectState>,
 }
 
 /// An existing topic.
@@ -43,7 +43,7 @@ pub(super) struct SubjectState {
     /// The versions that are not deleted, in ascending order.
     pub(super) versions: Vec<u32>,
     /// The schemas that the plan needs, by version.
-    pub(super) schemas: BTreeMap<u32, SchemaText>,
+    pub(super) schemas: HashMap<u32, SchemaText>,
 }
 
 impl ClusterState {
@@ -138,8 +138,8 @@ impl TopicState {
 async fn fetch_subjects(
     admin: &Admin,
     desired: &Desired,
-) -> anyhow::Result<BTreeMap<String, SubjectState>> {
-    let mut subjects: BTreeMap<String, SubjectState> = BTreeMap::new();
+) -> anyhow::Result<HashMap<String, SubjectState>> {
+    let mut subjects: HashMap<String, SubjectState> = HashMap::new();
     for subject in admin.subjects("", false).await? {
         subjects.entry(subject.name).or_default().versions = subject.versions;
     }

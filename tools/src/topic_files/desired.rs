@@ -9,7 +9,7 @@ pub(super) use topics::{Topic, normal_value};
 
 use super::node::{Node, Place};
 use raftline_proto::access::{Acl, QuotaEntity, QuotaKind, QuotaRate};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::path::Path;
 
 /// The contents of all files.
@@ -18,7 +18,7 @@ pub(super) struct Desired {
     pub(super) topics: BTreeMap<String, Topic>,
     pub(super) acls: BTreeMap<Acl, Place>,
     /// The principals that the files name, even with no ACL.
-    pub(super) principals: BTreeMap<String, Place>,
+    pub(super) principals: HashMap<String, Place>,
     pub(super) quotas: BTreeMap<(QuotaEntity, QuotaKind), (QuotaRate, Place)>,
     /// The schemas, by subject.
     pub(super) schemas: BTreeMap<String, Schema>,

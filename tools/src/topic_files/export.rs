@@ -6,6 +6,7 @@ use super::cluster_state::TopicState;
 use super::desired::{normal_value, referenced_subject};
 use super::files::Format;
 use crate::support::global_options::GlobalOptions;
+use crate::support::grouping::grouped;
 use crate::support::output::{OutputFormat, note, print};
 use crate::support::snapshot::ensure_formed;
 use clap::{Args, ValueEnum};
@@ -120,14 +121,14 @@ async fn topics(admin: &Admin, listed: &[TopicInfo]) -> anyhow::Result<Vec<Entry
 }
 
 async fn acls(admin: &Admin) -> anyhow::Result<Vec<Entry>> {
-    let mut grouped: BTreeMap<_, Vec<&str>> = BTreeMap::new();
+    let mut pairs = Vec::new();
     for acl in admin.acls().await?.acls {
         let key = (acl.principal, acl.pattern, acl.permission, acl.hosts);
-        grouped.entry(key).or_default().push(acl.operation.name());
+        pairs.push((key, acl.operation.name()));
     }
 
     let mut entries = Vec::new();
-    for ((principal, pattern, permission, hosts), operations) in grouped {
+    for ((principal, pattern, permission, hosts), operations) in grouped(pairs) {
         let resource = if pattern.resource_type == ResourceType::Cluster {
             "cluster".to_owned()
         } else {
@@ -155,16 +156,16 @@ async fn acls(admin: &Admin) -> anyhow::Result<Vec<Entry>> {
 }
 
 async fn quotas(admin: &Admin) -> anyhow::Result<Vec<Entry>> {
-    let mut rates: BTreeMap<QuotaEntity, Entry> = BTreeMap::new();
+    let mut rates: Vec<(QuotaEntity, _)> = Vec::new();
     for quota in admin.quotas().await? {
         if let Some(rate) = quota.rate {
             let field = (quota.kind.name(), json!(rate.get().to_string()));
-            rates.entry(quota.entity).or_default().push(field);
+            rates.push((quota.entity, field));
         }
     }
 
     let mut entries = Vec::new();
-    for (entity, fields) in rates {
+    for (entity, fields) in grouped(rates) {
         let mut entry = Entry::new();
         let mut defaults = Vec::new();
         for (entity_type, name) in entity.parts() {

@@ -176,7 +176,7 @@ impl<'p, D: Disk> Backup<'p, D> {
         });
 
         Ok(Self {
-            states: states.flatten().collect(),
+            states: states.flatten().collect_map(),
             disk,
             directory,
             shards,

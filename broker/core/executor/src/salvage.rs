@@ -94,10 +94,7 @@ impl Salvage {
             .iter()
             .filter(|copy| copy.remains.is_truncated(copy.state.map(|it| it.floor)))
             .partition(|copy| copy.remains.end == end);
-        let disks: BTreeMap<NodeId, D> = copies
-            .iter()
-            .map(|it| (it.node, it.disk.clone()))
-            .collect_map();
+        let disks: Vec<(NodeId, D)> = copies.iter().map(|it| (it.node, it.disk.clone())).collect();
 
         let mut salvage = Self {
             node: newest.node,
@@ -109,7 +106,11 @@ impl Salvage {
             undecided: BTreeMap::new(),
             group,
             pieces: history::pieces(&copies, start.0.index.next()),
-            read: Box::new(move |piece, visit| piece.fragment.read(&disks[&piece.node], visit)),
+            read: Box::new(move |piece, visit| {
+                let source = disks.iter().find(|(node, _)| *node == piece.node);
+                let (_, disk) = source.expect("each piece is part of a copy");
+                piece.fragment.read(disk, visit)
+            }),
         };
 
         let is_start_known = copies.iter().any(|it| it.remains.start == Some(start));

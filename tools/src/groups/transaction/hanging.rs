@@ -12,7 +12,7 @@ use raftline_client::descriptions::{OpenTransaction, PartitionInfo, ProducerInfo
 use raftline_client::{Admin, AdminError, PartitionIndex, TopicPartition};
 use raftline_shard::controller::internal_topics::GROUPS;
 use serde_json::json;
-use std::collections::BTreeSet;
+use std::collections::HashSet;
 
 /// The states in which a coordinator will still write markers.
 const OPEN_STATES: [&str; 3] = ["Ongoing", "PrepareCommit", "PrepareAbort"];
@@ -145,8 +145,8 @@ async fn open_transactions(
 async fn coordinated(
     admin: &Admin,
     suspects: &[Suspect],
-) -> anyhow::Result<BTreeSet<(TopicPartition, u64)>> {
-    let mut known = BTreeSet::new();
+) -> anyhow::Result<HashSet<(TopicPartition, u64)>> {
+    let mut known = HashSet::new();
     if suspects.is_empty() {
         return Ok(known);
     }

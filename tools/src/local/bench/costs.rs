@@ -6,7 +6,6 @@ use raftline_client::descriptions::Spent;
 use raftline_proto::ids::NodeId;
 use rustix::time::{ClockId, clock_gettime};
 use serde::Serialize;
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The resources used during the measurement. The brokers' figures include their work for other clients.
@@ -41,16 +40,15 @@ pub async fn measure(client: Client, schedule: Schedule) -> Costs {
     let sample = async |at: std::time::Instant| {
         tokio::time::sleep_until(at.into()).await;
         let own = Duration::try_from(clock_gettime(ClockId::ProcessCPUTime)).unwrap_or_default();
-        let mut told = BTreeMap::new();
+        let mut told = Vec::new();
         for node in &nodes {
-            told.insert(*node, client.admin().node_spent(*node).await.ok().flatten());
+            told.push(client.admin().node_spent(*node).await.ok().flatten());
         }
         (own, told)
     };
     let before = sample(schedule.measure_from).await;
     let after = sample(schedule.end).await;
-    let brokers =
-        between(before.1.into_values().zip(after.1.into_values())).filter(|_| !nodes.is_empty());
+    let brokers = between(before.1.into_iter().zip(after.1)).filter(|_| !nodes.is_empty());
 
     Costs {
         load_cpu_seconds: after.0.saturating_sub(before.0).as_secs_f64(),

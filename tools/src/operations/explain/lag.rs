@@ -8,9 +8,9 @@ use crate::support::global_options::GlobalOptions;
 use crate::support::output::count;
 use crate::support::snapshot::take_snapshot;
 use raftline_client::{Admin, AdminError, GroupDescription, GroupPartition, Offset};
-use raftline_proto::ordering::{CollectOrdered, Order};
+use raftline_proto::ordering::Order;
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -186,7 +186,7 @@ async fn discount_markers(common: &GlobalOptions, paces: &mut [PartitionPace<'_>
         .iter()
         .filter(is_close)
         .map(|it| (it.now.partition.clone(), position(it.now)..it.first_end));
-    let ranges: BTreeMap<_, _> = ranges.collect_map();
+    let ranges: Vec<_> = ranges.collect();
     if ranges.is_empty() {
         return false;
     }
@@ -221,11 +221,11 @@ fn lag(of: &GroupPartition) -> u64 {
 }
 
 fn paces<'a>(before: &GroupDescription, after: &'a GroupDescription) -> Vec<PartitionPace<'a>> {
-    let earlier: BTreeMap<_, _> = before
+    let earlier: HashMap<_, _> = before
         .partitions
         .iter()
         .map(|it| (&it.partition, it))
-        .collect_map();
+        .collect();
     let paces = after.partitions.iter().map(|now| {
         let then = earlier.get(&now.partition).copied().unwrap_or(now);
         let end = then.end.unwrap_or_default();

@@ -2,7 +2,7 @@
 //! that hold only markers.
 
 use raftline_client::{Admin, Client, ConsumerConfig, Isolation, Offset, StartAt, TopicPartition};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -83,7 +83,7 @@ pub(super) async fn find(admin: &Admin, of: &TopicPartition, end: Offset) -> Opt
 /// there, and many never commit past them. A partition that cannot be read in time is left out.
 pub(super) async fn without_records(
     client: &Client,
-    mut ranges: BTreeMap<TopicPartition, Range<Offset>>,
+    mut ranges: Vec<(TopicPartition, Range<Offset>)>,
 ) -> BTreeSet<TopicPartition> {
     let mut consumer =
         client.consumer(ConsumerConfig::default().isolation(Isolation::ReadCommitted));
@@ -99,7 +99,7 @@ pub(super) async fn without_records(
                 let is_same = |of: &TopicPartition| {
                     *of.topic == *record.topic && of.partition == record.partition
                 };
-                let read = ranges.extract_if(.., |of, _| is_same(of));
+                let read = ranges.extract_if(.., |(of, _)| is_same(of));
                 empty.extend(
                     read.filter(|(_, range)| record.offset >= range.end)
                         .map(|(of, _)| of),
@@ -110,7 +110,7 @@ pub(super) async fn without_records(
             Err(_) => {}
         }
 
-        let passed = ranges.extract_if(.., |of, range| {
+        let passed = ranges.extract_if(.., |(of, range)| {
             consumer.position(&of.topic, of.partition) >= Some(range.end)
         });
         empty.extend(passed.map(|(of, _)| of));

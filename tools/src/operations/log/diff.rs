@@ -18,7 +18,7 @@ use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::payload::decode_membership;
 use raftline_storage::Log;
 use serde_json::json;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -248,13 +248,13 @@ type Entry = (EntryHeader, Bytes);
 /// # Errors
 /// A directory holds no logs, or no two directories share a Raft group.
 pub fn compare_all(dirs: &[PathBuf]) -> anyhow::Result<BTreeMap<GroupId, Comparison>> {
-    let mut by_dir: Vec<BTreeMap<GroupId, LogLocation>> = Vec::new();
+    let mut by_dir: Vec<HashMap<GroupId, LogLocation>> = Vec::new();
     for dir in dirs {
         by_dir.push(
             find(dir, None)?
                 .into_iter()
                 .map(|place| (place.group, place))
-                .collect_map(),
+                .collect(),
         );
     }
 
@@ -267,11 +267,12 @@ pub fn compare_all(dirs: &[PathBuf]) -> anyhow::Result<BTreeMap<GroupId, Compari
     if by_dir.len() > 1
         && !by_dir
             .iter()
-            .flat_map(BTreeMap::keys)
+            .flat_map(HashMap::keys)
             .any(|group| held(group) > 1)
     {
         let what = dirs.iter().zip(&by_dir).map(|(dir, places)| {
-            let groups: Vec<String> = places.keys().map(GroupId::to_string).collect();
+            let groups = places.keys().copied().collect_set();
+            let groups: Vec<String> = groups.iter().map(GroupId::to_string).collect();
             format!("{} holds Raft group {}", dir.display(), groups.join(", "))
         });
         let what: Vec<String> = what.collect();

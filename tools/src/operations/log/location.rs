@@ -9,7 +9,7 @@ use raftline_proto::ids::{GroupId, Position};
 use raftline_proto::ordering::Order;
 use raftline_storage::segment::{HEAD_BYTES_MAX, SegmentHeader, sequence_of};
 use raftline_storage::{Disk, DiskFile, Log, OpenError, Overlay, StateFile, log_dir};
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -96,11 +96,13 @@ fn of_broker(path: &Path, groups: &Path) -> anyhow::Result<Vec<LogLocation>> {
     }
 
     // A floor without a directory means that all durable data was lost. Deleted groups leave no floor behind.
-    let gone = vouched
+    let mut gone: Vec<_> = vouched
         .floors
         .into_iter()
-        .filter(|(_, floor)| *floor > Position::ZERO);
-    places.extend(gone.map(|(group, floor)| {
+        .filter(|(_, floor)| *floor > Position::ZERO)
+        .collect();
+    gone.order_by_key(|(group, _)| *group);
+    places.extend(gone.into_iter().map(|(group, floor)| {
         let dir = groups.join(group.to_string());
         LogLocation {
             group,
@@ -125,7 +127,7 @@ fn journals(data_dir: &Path) -> anyhow::Result<OfflineDisk> {
 /// The byte position up to which each log of a broker is known to be fsynced. The positions are read from the state
 /// file of each shard.
 struct DurableFloors {
-    floors: BTreeMap<GroupId, Position>,
+    floors: HashMap<GroupId, Position>,
     /// True if the state file of every shard exists. If one is missing, a log without a known fsynced position may have
     /// had one in that file.
     complete: bool,
@@ -152,7 +154,7 @@ impl DurableFloors {
         };
 
         let mut vouched = Self {
-            floors: BTreeMap::new(),
+            floors: HashMap::new(),
             complete: count > 0,
         };
 

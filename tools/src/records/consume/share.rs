@@ -16,7 +16,7 @@ use raftline_client::{
     QueueDelivery, TopicPartition,
 };
 use raftline_proto::ordering::CollectOrdered;
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashSet};
 use tokio::time::{Instant, sleep, timeout};
 
 /// The options of `raftline consume` for share groups.
@@ -227,7 +227,7 @@ async fn wait_until_drained(admin: &Admin, group: &str, partitions: &[TopicParti
             .partitions
             .iter()
             .filter(|found| found.backlog == Some(0));
-        let drained: BTreeSet<_> = drained.map(|found| &found.partition).collect_set();
+        let drained: HashSet<_> = drained.map(|found| &found.partition).collect();
         if partitions
             .iter()
             .all(|partition| drained.contains(partition))

@@ -5,10 +5,10 @@ use crate::support::global_options::GlobalOptions;
 use crate::support::output;
 use raftline_client::{Client, KeyRange, ScanOptions, TableError};
 use serde_json::json;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 
-/// The lease ids and values of a lock's holder and waiters, by their fencing tokens. The first holds the lock.
-type Contenders = BTreeMap<u64, (String, String)>;
+/// The lease ids and values of a lock's holder and waiters, by their fencing tokens. The lowest holds the lock.
+type Contenders = HashMap<u64, (String, String)>;
 
 pub(super) async fn list(
     common: &GlobalOptions,
@@ -22,9 +22,9 @@ pub(super) async fn list(
 
     let mut rows = Vec::new();
     let mut documents = Vec::new();
-    for (name, mut contenders) in locks {
-        if let Some((token, (lease, holder))) = contenders.pop_first() {
-            let waiting = contenders.len();
+    for (name, contenders) in locks {
+        let waiting = contenders.len().saturating_sub(1);
+        if let Some((token, (lease, holder))) = contenders.into_iter().min_by_key(|it| it.0) {
             documents
                 .push(json!({ "name": name, "lease": lease, "token": token, "waiting": waiting, "holder": holder }));
             rows.push(vec![

@@ -10,8 +10,8 @@ use crate::support::global_options::GlobalOptions;
 use crate::support::output::printable;
 use anyhow::bail;
 use raftline_client::{RedisReply, RedisTable};
+use raftline_proto::ordering::Order;
 use serde_json::{Value, json};
-use std::collections::BTreeSet;
 use std::io::Write as _;
 use std::os::unix::ffi::OsStrExt as _;
 
@@ -219,7 +219,7 @@ async fn selected_keys(
         return Ok(vec![key.to_vec()]);
     }
 
-    let mut keys = BTreeSet::new();
+    let mut keys: Vec<Vec<u8>> = Vec::new();
     let mut cursor = b"0".to_vec();
     loop {
         let replies = read(table, &[vec![b"SCAN", &cursor, b"COUNT", b"5000"]]).await?;
@@ -237,7 +237,9 @@ async fn selected_keys(
         );
 
         if next == b"0" {
-            return Ok(keys.into_iter().collect());
+            keys.order();
+            keys.dedup();
+            return Ok(keys);
         }
 
         cursor.clone_from(next);

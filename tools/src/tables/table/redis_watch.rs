@@ -8,7 +8,7 @@ use crate::support::format::put_bytes;
 use crate::support::global_options::GlobalOptions;
 use raftline_client::{ConsumedRecord, ConsumerConfig, StartAt};
 use serde_json::json;
-use std::collections::BTreeSet;
+use std::collections::HashSet;
 use std::io::Write as _;
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ pub(super) async fn watch(common: &GlobalOptions, args: WatchArgs) -> anyhow::Re
     let table = client.redis_table(&args.table);
     let mut consumer = client.consumer(ConsumerConfig::default());
     let mut rows = RowWriter::new(common);
-    let mut assigned = BTreeSet::new();
+    let mut assigned = HashSet::new();
     let mut start = StartAt::End;
     let mut checks = tokio::time::interval(REGION_CHECK_INTERVAL);
     let mut left = args.limit.unwrap_or(u64::MAX);

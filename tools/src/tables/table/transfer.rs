@@ -26,7 +26,6 @@ use raftline_client::{Client, NewTable, TableError, TableExport, TableKind};
 use raftline_proto::table_file::Contents;
 use serde_json::json;
 use source_login::SourceLogin;
-use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::Write as _;
 use std::path::{self, PathBuf};
@@ -75,7 +74,8 @@ struct Inventory {
     revision: Option<i64>,
     /// The bytes that the data counts against a quota. For Redis, a lower bound.
     cost: u64,
-    databases: BTreeSet<u8>,
+    /// Whether any key is outside database 0.
+    has_databases: bool,
     has_streams: bool,
 }
 

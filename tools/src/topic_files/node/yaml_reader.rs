@@ -4,7 +4,7 @@ use super::{Content, Node, Place, insert_new};
 use crate::topic_files::limits::COPIED_BYTES_MAX;
 use raftline_security::text::pasted_character_hint;
 use saphyr_parser::{Event, Parser, ScalarStyle, StrInput};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 /// Returns each document of a file.
@@ -13,7 +13,7 @@ pub(in crate::topic_files) fn read(file: &Arc<str>, text: &str) -> anyhow::Resul
         file,
         text,
         parser: Parser::new_from_str(text),
-        anchors: BTreeMap::new(),
+        anchors: HashMap::new(),
         copied_bytes: 0,
     };
 
@@ -32,7 +32,7 @@ struct Reader<'a> {
     text: &'a str,
     parser: Parser<'a, StrInput<'a>>,
     /// The anchored values, by the parser's anchor id.
-    anchors: BTreeMap<usize, Node>,
+    anchors: HashMap<usize, Node>,
     copied_bytes: usize,
 }
 

@@ -10,11 +10,11 @@ use raftline_schemas::{
     Language, ParsedSchema, Reference, Validation, canonical_form, parse_with, stored_text,
 };
 use raftline_services::schemas::{Compatibility, Mode};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 
 /// The registry as it will be after the changes that are planned so far.
 struct Registry {
-    subjects: BTreeMap<String, SubjectState>,
+    subjects: HashMap<String, SubjectState>,
     /// The subjects that get a new version.
     changed: BTreeSet<String>,
 }
@@ -30,16 +30,16 @@ impl Plan {
             changed: BTreeSet::new(),
         };
 
-        let mut waiting: BTreeSet<&String> = desired.schemas.keys().collect_set();
+        let mut waiting: BTreeSet<&str> = desired.schemas.keys().map(String::as_str).collect_set();
         while let Some(&first) = waiting.first() {
-            let is_ready = |subject: &&String| {
+            let is_ready = |subject: &&str| {
                 desired.schemas[*subject]
                     .source
                     .references
                     .iter()
                     .all(|reference| {
                         let target = referenced_subject(subject, reference);
-                        !waiting.contains(&target)
+                        !waiting.contains(target.as_str())
                             || registry.schema(&target, reference.version).is_some()
                     })
             };
@@ -195,7 +195,7 @@ impl Registry {
                     name: &reference.name,
                     text: &schema.text,
                 });
-            } else if seen.insert(&reference.name) {
+            } else if seen.insert(reference.name.as_str()) {
                 stack.push((reference, true));
                 stack.extend(schema.references.iter().rev().map(|it| (it, false)));
             }
@@ -217,11 +217,11 @@ impl Registry {
             return false;
         }
 
-        let targets = |schema: &SchemaText| -> BTreeSet<(String, String, u32)> {
+        let targets = |schema: &SchemaText| -> HashSet<(String, String, u32)> {
             let references = schema.references.iter();
             references
                 .map(|it| (it.name.clone(), referenced_subject(subject, it), it.version))
-                .collect_set()
+                .collect()
         };
         let has_same_references = targets(stored) == targets(wanted);
         if has_same_references && stored.text == stored_text(language, &wanted.text) {

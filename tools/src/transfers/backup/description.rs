@@ -1,10 +1,10 @@
 //! Formats a backup's description.
 
+use crate::support::grouping::grouped;
 use crate::support::output::{count, counted, printable, table};
 use crate::support::time::format_time;
 use raftline_proto::backup_api::{BackupDescription, BackupTopic};
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
 
 pub(super) fn headline(backup: &BackupDescription) -> String {
     format!(
@@ -41,13 +41,8 @@ pub(super) fn caveats(backup: &BackupDescription) -> String {
         }
     }
 
-    let mut by_reason = BTreeMap::<&str, Vec<&str>>::new();
-    for topic in left_out(backup) {
-        by_reason
-            .entry(&topic.left_out)
-            .or_default()
-            .push(&topic.name);
-    }
+    let reasons = left_out(backup).map(|topic| (topic.left_out.as_str(), topic.name.as_str()));
+    let by_reason: Vec<(&str, Vec<&str>)> = grouped(reasons.collect());
 
     if !by_reason.is_empty() {
         text += &format!("\nBackup {} leaves out the records of:\n", backup.id);

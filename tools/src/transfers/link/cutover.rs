@@ -10,7 +10,7 @@ use raftline_client::LinkCalls;
 use raftline_proto::link_api::{self as pb, CutoverState};
 use raftline_proto::links::Cutover;
 use serde_json::json;
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::process::ExitCode;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -38,7 +38,7 @@ pub(super) async fn failover(
     args: &CutoverArgs,
     is_confirmed: bool,
 ) -> anyhow::Result<ExitCode> {
-    let mut last_lags = BTreeMap::new();
+    let mut last_lags = HashMap::new();
 
     if !args.dry_run {
         let request = pb::CutoverRequest {

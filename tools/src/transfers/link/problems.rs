@@ -1,28 +1,26 @@
 //! Formats the findings about a link.
 
+use crate::support::grouping::grouped;
 use crate::support::output::printable;
 use raftline_proto::link_api::{Problem, Severity};
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
 
 /// Formats the problems as paragraphs, with the errors first. Problems that differ only in their resource share a
 /// paragraph, so that an unreachable source is not reported once for each partition.
 pub(super) fn text(problems: &[Problem]) -> String {
-    let mut grouped: BTreeMap<_, Vec<&str>> = BTreeMap::new();
+    let mut pairs = Vec::new();
     for problem in problems {
         let key = (
             Reverse(problem.severity()),
             &problem.message,
             &problem.next_step,
         );
-        let resources = grouped.entry(key).or_default();
-        if !problem.resource.is_empty() {
-            resources.push(&problem.resource);
-        }
+        pairs.push((key, problem.resource.as_str()));
     }
 
     let mut text = String::new();
-    for ((Reverse(severity), message, next_step), resources) in grouped {
+    for ((Reverse(severity), message, next_step), mut resources) in grouped(pairs) {
+        resources.retain(|resource| !resource.is_empty());
         let subject = match resources.len() {
             0 => String::new(),
             1..=RESOURCES_NAMED_MAX => format!("{}: ", resources.join(", ")),

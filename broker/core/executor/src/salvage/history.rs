@@ -9,7 +9,7 @@ use raftline_proto::ordering::{CollectOrdered, Order};
 use raftline_shard::limits::RECOVERY_TERMS;
 use raftline_storage::salvage::Fragment;
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 /// Sorts the copies, newest first, and removes the entries that may not belong to the newest one's history.
 pub(super) fn keep_newest<D>(copies: &mut [LogCopy<D>]) {
@@ -20,7 +20,7 @@ pub(super) fn keep_newest<D>(copies: &mut [LogCopy<D>]) {
     let mut history = History {
         last,
         term_ends: [(last.term, last.index)].into_iter().collect_map(),
-        term_starts: BTreeSet::new(),
+        term_starts: Vec::new(),
     };
 
     for copy in copies {
@@ -120,7 +120,7 @@ struct History {
     /// The highest known index of each term.
     term_ends: BTreeMap<Term, Index>,
     /// The index and offset at which leaders began their terms.
-    term_starts: BTreeSet<(Index, Offset)>,
+    term_starts: Vec<(Index, Offset)>,
 }
 
 impl History {
@@ -130,7 +130,7 @@ impl History {
 
         if fragment.begins_term {
             self.term_starts
-                .insert((fragment.indexes.start, fragment.offsets.start));
+                .push((fragment.indexes.start, fragment.offsets.start));
         }
     }
 

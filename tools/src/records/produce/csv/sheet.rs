@@ -215,7 +215,7 @@ fn repeated_name(names: &[String]) -> Option<&String> {
     let mut seen = BTreeSet::new();
     names
         .iter()
-        .find(|name| !name.is_empty() && !seen.insert(*name))
+        .find(|name| !name.is_empty() && !seen.insert(name.as_str()))
 }
 
 fn decode<'a>(bytes: &'a [u8], chosen: Option<&'static Encoding>) -> anyhow::Result<Cow<'a, str>> {

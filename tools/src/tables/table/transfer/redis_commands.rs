@@ -4,12 +4,11 @@ use super::file::FrameWriter;
 use crate::support::failure::{Code, failure};
 use crate::tables::table::selection::key_text;
 use anyhow::ensure;
-use raftline_proto::ordering::CollectOrdered;
+use raftline_proto::ordering::Order;
 use raftline_proto::resp::request::{COMMAND_BYTES_MAX, encode_command};
 use raftline_tables::redis::dump::{GroupDump, KeyDump, StreamDump, StreamId, ValueDump};
 use raftline_tables::redis::limits::STRING_BYTES_MAX;
 use raftline_tables::tables::limits::ENTRY_OVERHEAD_BYTES;
-use std::collections::BTreeSet;
 
 /// The logged size at which a collection continues in another command.
 const COMMAND_COST: u64 = 256 << 10;
@@ -76,8 +75,11 @@ impl KeyWriter<'_, '_> {
     /// Writes a stream. Only an existing entry can become pending, so a deleted one gets a temporary placeholder.
     fn stream(&mut self, stream: &StreamDump) -> anyhow::Result<()> {
         let pending = stream.groups.iter().flat_map(|group| &group.pending);
-        let mut ids: BTreeSet<StreamId> = pending.map(|delivery| delivery.id).collect_set();
+        let mut ids: Vec<StreamId> = pending.map(|delivery| delivery.id).collect();
         ids.extend(stream.entries.keys().copied());
+        ids.order();
+        ids.dedup();
+
         if ids.is_empty() {
             self.command("XGROUP CREATE", &[], "placeholder 0 MKSTREAM")?;
             self.command("XGROUP DESTROY", &[], "placeholder")?;

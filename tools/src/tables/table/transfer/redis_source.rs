@@ -10,12 +10,12 @@ use crate::support::output::{self, printable};
 use crate::tables::table::selection::key_text;
 use anyhow::{Context as _, bail, ensure};
 use raftline_client::RedisReply;
-use raftline_proto::ordering::CollectOrdered;
+use raftline_proto::ordering::{CollectOrdered, Order};
 use raftline_proto::resp::request::encode_command;
 use raftline_proto::table_file::Contents;
 use raftline_tables::redis::dump::{KeyDump, Strings};
 use raftline_tables::redis::limits::DATABASES;
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::fs::File;
 use std::time::Duration;
 
@@ -30,7 +30,7 @@ pub(super) async fn save(
 ) -> anyhow::Result<()> {
     let mut frames = FrameWriter::new(file, Contents::Redis)?;
     let owners = slot_owners(address, login, patience).await?;
-    let primaries: BTreeSet<&String> = owners.values().collect_set();
+    let primaries: BTreeSet<&str> = owners.values().map(String::as_str).collect_set();
 
     for primary in primaries {
         let mut connection = Connection::open(primary, login, patience).await?;
@@ -213,9 +213,8 @@ async fn read_info(connection: &mut Connection) -> anyhow::Result<BTreeMap<Strin
 }
 
 /// Returns database 0, and the others that have keys.
-fn databases(info: &BTreeMap<String, String>) -> anyhow::Result<BTreeSet<u8>> {
-    let mut numbers = BTreeSet::new();
-    numbers.insert(0);
+fn databases(info: &BTreeMap<String, String>) -> anyhow::Result<Vec<u8>> {
+    let mut numbers: Vec<u8> = vec![0];
     for (name, counters) in info {
         let Some(Ok(number)) = name.strip_prefix("db").map(str::parse::<u32>) else {
             continue;
@@ -225,7 +224,7 @@ fn databases(info: &BTreeMap<String, String>) -> anyhow::Result<BTreeSet<u8>> {
             Code::InvalidInput,
             "it has keys in database {number}, and a table has only 0 to 15. Move them with SWAPDB"
         );
-        numbers.insert(u8::try_from(number)?);
+        numbers.push(u8::try_from(number)?);
 
         for (counter, count) in counters.split(',').filter_map(|pair| pair.split_once('=')) {
             if matches!(counter, "subexpiry" | "keys_with_volatile_items") && count != "0" {
@@ -236,6 +235,8 @@ fn databases(info: &BTreeMap<String, String>) -> anyhow::Result<BTreeSet<u8>> {
         }
     }
 
+    numbers.order();
+    numbers.dedup();
     Ok(numbers)
 }
 
@@ -244,10 +245,10 @@ async fn slot_owners(
     address: &str,
     login: &SourceLogin,
     patience: Duration,
-) -> anyhow::Result<BTreeMap<i64, String>> {
+) -> anyhow::Result<HashMap<i64, String>> {
     let mut connection = Connection::open(address, login, patience).await?;
     let info = read_info(&mut connection).await?;
-    let mut owners = BTreeMap::new();
+    let mut owners = HashMap::new();
     if info.get("cluster_enabled").is_none_or(|flag| flag == "0") {
         owners.insert(0, address.to_owned());
         return Ok(owners);

@@ -29,7 +29,7 @@ pub(super) fn check(mut frames: FrameReader<'_>) -> anyhow::Result<Inventory> {
         inventory.cost +=
             least_cost(&command).ok_or_else(|| corrupt("a command is not one that exports use"))?;
         inventory.has_streams |= command[0].starts_with(b"X");
-        inventory.databases.insert(frame[0]);
+        inventory.has_databases |= frame[0] > 0;
 
         let name = command[if command[0] == b"XGROUP" { 2 } else { 1 }];
         let key = Some((frame[0], name.to_vec()));
@@ -50,14 +50,13 @@ pub(super) async fn prepare(
     inventory: &Inventory,
 ) -> anyhow::Result<()> {
     let status = table.status().await?;
-    let has_databases = inventory.databases.iter().any(|number| *number > 0);
     require!(
-        !(status.is_sharded && has_databases),
+        !(status.is_sharded && inventory.has_databases),
         Code::WrongType,
         "the data has keys outside database 0, which a sharded table cannot hold. Choose an unsharded table"
     );
 
-    if inventory.has_streams || has_databases {
+    if inventory.has_streams || inventory.has_databases {
         // This fails below the feature level of both, even on a broker that ignores the database's number.
         redis_keys::read(table, &[vec![b"XINFO", b"HELP"]]).await?;
     }

@@ -3,12 +3,12 @@
 use raftline_proto::ids::{GroupId, Offset};
 use raftline_proto::ordering::Order;
 use raftline_tiering::inventory::Loss;
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::ops::Range;
 
 /// The losses of each damaged partition.
 #[derive(Default)]
-pub(super) struct Damage(BTreeMap<GroupId, Vec<LostRange>>);
+pub(super) struct Damage(HashMap<GroupId, Vec<LostRange>>);
 
 /// Consecutive offsets that are not restored.
 pub(super) struct LostRange {

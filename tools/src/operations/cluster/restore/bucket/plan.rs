@@ -22,12 +22,12 @@ use raftline_tiering::bucket::BucketError;
 use raftline_tiering::folder::Folder;
 use raftline_tiering::inventory::{Lookup, Loss};
 use raftline_tiering::reader::RemoteLog;
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::ops::Range;
 use std::sync::Arc;
 
 /// The plans of all partitions in the backup's metadata.
-pub(super) type Plans = BTreeMap<GroupId, PartitionPlan>;
+pub(super) type Plans = HashMap<GroupId, PartitionPlan>;
 
 /// One partition's cut, and the objects that hold it.
 pub(super) struct PartitionPlan {
