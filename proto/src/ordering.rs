@@ -101,7 +101,10 @@ mod tests {
             sorted.sort_by_key(|pair| pair.0);
             assert_eq!(ordered, sorted);
 
-            assert_eq!(pairs.iter().copied().collect_map(), pairs.iter().copied().collect());
+            assert_eq!(
+                pairs.iter().copied().collect_map(),
+                pairs.iter().copied().collect()
+            );
             assert_eq!(pairs.iter().collect_set(), pairs.iter().collect());
         }
     }
