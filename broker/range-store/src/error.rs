@@ -1,6 +1,8 @@
 //! The errors of a store, and the checks of its input.
 
-use crate::limits::{BATCH_BYTES_MAX, KEY_BYTES_MAX, NAME_BYTES_MAX, VALUE_BYTES_MAX};
+use crate::limits::{
+    BATCH_BYTES_MAX, KEY_BYTES_MAX, NAME_BYTES_MAX, SPLIT_BYTES_MIN, VALUE_BYTES_MAX,
+};
 use bytes::Bytes;
 use raftline_embed::ProposeError;
 
@@ -20,9 +22,14 @@ pub enum Error {
     /// A batch has this size, which exceeds [`BATCH_BYTES_MAX`].
     #[error("a batch of {0} bytes exceeds the limit of {BATCH_BYTES_MAX}. Write smaller batches")]
     BatchTooLarge(usize),
-    /// The store's name is empty or too long.
-    #[error("{0:?} is not a valid name for a store. Use 1 to {NAME_BYTES_MAX} characters")]
+    /// The store's name is empty, too long, or has a character that a topic's name cannot have.
+    #[error(
+        "{0:?} is not a valid name for a store. Use 1 to {NAME_BYTES_MAX} ASCII letters, digits, dots, dashes or underscores"
+    )]
     InvalidName(String),
+    /// [`Options::split_bytes`](crate::Options::split_bytes) has this value, which is too low.
+    #[error("regions cannot split at {0} bytes. Set `split_bytes` to at least {SPLIT_BYTES_MIN}")]
+    SplitSizeTooSmall(u64),
     /// The keys of a batch belong to more than one region.
     #[error("the batch was not applied, because its keys are in several regions. Divide the batch")]
     SpansRegions,

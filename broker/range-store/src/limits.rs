@@ -13,6 +13,9 @@ pub const BATCH_BYTES_MAX: usize = 768 << 10;
 
 pub(crate) const NAME_BYTES_MAX: usize = 200;
 
+/// The least size at which regions may split. They never merge, so a mistaken unit would leave a group for each key.
+pub(crate) const SPLIT_BYTES_MIN: u64 = 64 << 10;
+
 /// Counted for each pair of a batch or a page, so that a limit in bytes also bounds the number of pairs.
 pub(crate) const PAIR_OVERHEAD_BYTES: usize = 64;
 

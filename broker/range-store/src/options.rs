@@ -60,7 +60,7 @@ impl Options {
         self
     }
 
-    /// Sets the size of the keys and values above which a region splits, instead of 64 MiB.
+    /// Sets the size of the keys and values above which a region splits, instead of 64 MiB. The least is 64 KiB.
     #[must_use]
     pub fn split_bytes(mut self, bytes: u64) -> Self {
         self.split_bytes = bytes;

@@ -3,7 +3,7 @@
 use crate::error::{checked_key, checked_value};
 use crate::groups::Groups;
 use crate::key_range::Place;
-use crate::limits::{HAND_OVER_WAIT, NAME_BYTES_MAX};
+use crate::limits::{HAND_OVER_WAIT, NAME_BYTES_MAX, SPLIT_BYTES_MIN};
 use crate::messages::{Command, Direction, Query, Response, Transition};
 use crate::router::{Request, Route, Router};
 use crate::state::RegionId;
@@ -56,10 +56,14 @@ impl RangeStore {
     /// follows the options of either handle.
     ///
     /// # Errors
-    /// Fails if the name is not a valid topic name of at most 200 characters, or if too few nodes run within 30 seconds.
+    /// Fails if the name or an option is invalid, or if too few nodes run within 30 seconds.
     pub async fn open(node: &Node, name: &str, options: Options) -> Result<Self, Error> {
-        if name.is_empty() || name.len() > NAME_BYTES_MAX {
+        let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
+        if name.is_empty() || name.len() > NAME_BYTES_MAX || !name.bytes().all(is_allowed) {
             return Err(Error::InvalidName(name.to_owned()));
+        }
+        if options.split_bytes < SPLIT_BYTES_MIN {
+            return Err(Error::SplitSizeTooSmall(options.split_bytes));
         }
 
         let groups = Arc::new(Groups {

@@ -2,9 +2,25 @@
 
 use crate::cluster::{Cluster, Pairs, collect, pairs};
 use raftline_range_store::{
-    BATCH_BYTES_MAX, Batch, Error, KEY_BYTES_MAX, KeyRange, Options, VALUE_BYTES_MAX,
+    BATCH_BYTES_MAX, Batch, Error, KEY_BYTES_MAX, KeyRange, Options, RangeStore, VALUE_BYTES_MAX,
 };
 use raftline_wait::eventually_async;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_invalid_name_or_split_size_is_refused() {
+    let mut cluster = Cluster::start(1).await;
+    let node = &cluster.nodes[0];
+
+    for name in ["", "a/b", "é", &"a".repeat(201)] {
+        let opened = RangeStore::open(node, name, Options::default()).await;
+        assert_eq!(opened.err(), Some(Error::InvalidName(name.to_owned())));
+    }
+
+    let opened = RangeStore::open(node, "tiny", Options::default().split_bytes(64)).await;
+    assert_eq!(opened.err(), Some(Error::SplitSizeTooSmall(64)));
+
+    cluster.stop().await;
+}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn oversized_writes_are_refused_and_the_largest_pairs_survive_a_split() {
