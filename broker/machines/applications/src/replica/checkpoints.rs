@@ -29,7 +29,7 @@ pub(super) struct Changes {
     due_at: Option<Monotonic>,
 }
 
-/// The numbers that tell a record from another one that a different history has at the same offset.
+/// The identity of a record. After a setback, the same offset may hold a record with another fingerprint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Fingerprint([u64; 4]);
 
