@@ -215,14 +215,16 @@ async fn a_replica_that_finds_damage_is_rebuilt_and_one_that_moves_is_deleted() 
         .collect();
     let group = nodes[0].open_or_create::<Sum>("total").await.unwrap();
     group.propose(5).await.unwrap();
+
+    // The leader answers a proposal, so only a query shows that this node's replica has applied it.
+    assert_eq!(value(&group).await, 5);
     let applied = group.applied_offset().await.unwrap();
 
     switches[0].store(true, Ordering::SeqCst);
     assert_eq!(value(&group).await, 5);
-    eventually_async("the rebuild", async || {
-        !switches[0].load(Ordering::SeqCst) && group.applied_offset().await == Ok(applied)
-    })
-    .await;
+    eventually_async("the rebuild", async || !switches[0].load(Ordering::SeqCst)).await;
+    group.wait_until_applied(applied - 1).await.unwrap();
+    assert_eq!(group.query((), Consistency::Local).await, Ok(5));
 
     group.set_replicas([2, 3]).await.unwrap();
     eventually_async("the deletion", async || {
