@@ -137,9 +137,8 @@ impl Tiering {
         self.standing.accept(question).await;
 
         let mut report = self.report.clone();
-        report.is_copy = self.standing.identity.is_marked_as_copy();
+        report.origin = self.standing.origin();
         if let Some(guard) = self.guard() {
-            report.is_copy = guard.is_copy();
             report.bucket = Some(guard.report(&search).await);
         }
 

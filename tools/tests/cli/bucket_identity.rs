@@ -26,6 +26,14 @@ fn restart(cluster: &mut ThreeBrokers, node: usize, flags: &[&str]) {
     cluster.until_healthy();
 }
 
+fn replace_with_copy(cluster: &ThreeBrokers, node: usize) {
+    let directory = cluster.data_dir(node);
+    let moved = directory.with_extension("moved");
+
+    std::fs::rename(&directory, &moved).unwrap();
+    copy_directory(&moved, &directory);
+}
+
 fn uploads(cluster: &ThreeBrokers) -> Value {
     cluster.run(&words("bucket status --topic events")).1[0]["partitions"][0].clone()
 }
@@ -342,10 +350,7 @@ fn one_moved_broker_of_three_needs_no_adoption() {
     cluster.until_ok(&["backup", "create"]);
 
     cluster.stop(1);
-    let directory = cluster.data_dir(1);
-    let moved = directory.with_extension("moved");
-    std::fs::rename(&directory, &moved).unwrap();
-    copy_directory(&moved, &directory);
+    replace_with_copy(&cluster, 1);
     cluster.start_one(1, &[&bucket.flags()[..], &["--adopt-copy"]].concat());
     cluster.until_healthy();
 
@@ -356,4 +361,70 @@ fn one_moved_broker_of_three_needs_no_adoption() {
     cluster.write("events", "a\n");
     until_uploads(&cluster, "local_start_offset", 1);
     assert_eq!(uploads(&cluster)["leader"], 1);
+}
+
+#[test]
+fn a_broker_that_joins_a_copy_does_not_vouch_for_it() {
+    let bucket = Bucket::new();
+    let mut cluster = ThreeBrokers::start_all_with(1, &bucket.flags());
+    cluster.until_ok(&["backup", "create"]);
+
+    let flags = [&bucket.flags()[..], &["--adopt-copy"]].concat();
+    for node in 1..=3 {
+        cluster.kill(node);
+    }
+    for node in 1..=3 {
+        replace_with_copy(&cluster, node);
+        cluster.start_one(node, &flags);
+    }
+
+    cluster.add_broker();
+    let place = [
+        format!("--grpc={}", cluster.addresses[3]),
+        format!("--join={}", cluster.addresses[0]),
+    ];
+    let marks = [1, 2, 3, 4].map(|node| cluster.data_dir(node).join("copied"));
+    cluster.start_with(4, &place, &bucket.flags());
+    eventually("the new broker's mark", || marks[3].exists());
+    cluster.until_healthy();
+
+    // The next controller finds the new broker as if no survey had reached it.
+    for node in 1..=4 {
+        cluster.kill(node);
+    }
+    std::fs::remove_file(&marks[3]).unwrap();
+    cluster.start_one(1, &flags);
+    cluster.start_with(4, &place, &bucket.flags());
+    for node in 2..=3 {
+        cluster.start_one(node, &flags);
+    }
+
+    eventually("all marks", || marks.iter().all(|mark| mark.exists()));
+    until_warning(
+        &cluster,
+        "bucket_unverified",
+        "copies of its data directories",
+    );
+
+    cluster.until_ok(&words("bucket adopt --accept-loss"));
+    eventually("no marks", || !marks.iter().any(|mark| mark.exists()));
+    assert!(cluster.data_dir(4).join("vouched").exists());
+    cluster.until_ok(&["bucket", "clean"]);
+}
+
+#[test]
+fn a_copy_adopts_an_empty_first_bucket_by_itself() {
+    let bucket = Bucket::new();
+    let mut original = Broker::start_with(&["--bucket", "none"]);
+    original.line("topic create plain -p 1");
+    original.kill();
+
+    let mut copy = Broker::unstarted();
+    let directory = copy.data().join("data");
+    copy_directory(&original.data().join("data"), &directory);
+    copy.start_again(&[&bucket.flags()[..], &["--adopt-copy"]].concat());
+
+    eventually("no mark", || !directory.join("copied").exists());
+    assert_eq!(bucket.objects("marker").len(), 1);
+    copy.line("backup create");
 }

@@ -5,6 +5,7 @@
 
 mod adoption;
 mod comparison;
+mod ownership;
 mod warnings;
 
 use super::host::Host;
@@ -14,6 +15,7 @@ use super::limits::{
 use crate::OperationError;
 use comparison::{Answers, Comparison};
 use futures_util::future::join_all;
+use ownership::{Ownership, UNKNOWN_CAUSE};
 use raftline_proto::backups::{BackupState, BucketId};
 use raftline_proto::ids::NodeId;
 use raftline_proto::ordering::CollectOrdered;
@@ -48,8 +50,6 @@ pub(super) enum Agreement {
 struct Memory {
     question: Question,
     excluded: BTreeSet<NodeId>,
-    /// Whether the cluster runs on copies. It stays set, or a broker that joins the copy would vouch for it.
-    is_copy: bool,
     searched_at: Monotonic,
     /// Since when the agreement has been waiting for brokers or partitions that may just be starting.
     undecided_since: Option<Monotonic>,
@@ -187,10 +187,6 @@ impl Host<'_> {
         let founders = service.identity.members();
         let mut answers = Answers {
             expected: image.brokers_expected(&founders).max(nodes.len()),
-            voters: image
-                .metadata_voters
-                .as_ref()
-                .map_or(founders.len(), |now| now.voters.len()),
             ..Answers::default()
         };
 
@@ -247,7 +243,7 @@ impl Host<'_> {
             );
         }
 
-        memory.note_origin(answers, self.now().monotonic);
+        let ownership = memory.note_origin(answers, self.now().monotonic);
         memory
             .excluded
             .retain(|node| image.brokers.contains_key(node));
@@ -262,8 +258,10 @@ impl Host<'_> {
         let is_unused = bucket.is_none() && memory.question.backup_options.is_empty();
         let verdict = if is_unused || image.feature_level < TIERING_LEVEL {
             Verdict::Unused
-        } else if memory.is_copy {
+        } else if ownership == Ownership::Copy {
             Verdict::Refused(COPY_ADVICE.to_owned())
+        } else if ownership == Ownership::Unknown && answers.outdated.is_empty() {
+            Verdict::Undecided(UNKNOWN_CAUSE.to_owned())
         } else if let Some(obstacle) = warnings::obstacle(answers, comparison, bucket) {
             obstacle
         } else if bucket.is_none() {
@@ -280,6 +278,12 @@ impl Host<'_> {
                 .iter()
                 .filter_map(|node| question.search.probes.get(&node.0));
             question.confirmed = probes.cloned().collect_set();
+
+            // The marks must last until the cluster has its own marker. The empty bucket may be a mistyped one, or a
+            // share that is not mounted, and the next start may be with the original's.
+            if ownership == Ownership::Vacant {
+                question.origin = Some(Origin::Original);
+            }
         }
 
         Ok(verdict)
@@ -373,7 +377,6 @@ impl Memory {
         Self {
             question,
             excluded: state.excluded.clone(),
-            is_copy: false,
             searched_at: now,
             undecided_since: None,
             refusal: None,
@@ -384,31 +387,5 @@ impl Memory {
     fn search_again(&mut self, now: Monotonic) {
         self.question.search.serial += 1;
         self.searched_at = now;
-    }
-
-    fn note_origin(&mut self, answers: &Answers, now: Monotonic) {
-        let copies = answers
-            .reports
-            .values()
-            .filter(|report| report.is_copy)
-            .count();
-        let has_original = copies < answers.reports.len() || !answers.outdated.is_empty();
-
-        // No original is using a bucket that has nothing of this cluster. That is so after a restore.
-        let is_harmless = self.question.search.marker.is_none() && answers.are_buckets_unused();
-        self.is_copy |= !has_original && 2 * copies > answers.voters;
-        self.is_copy &= !is_harmless;
-
-        let before = self.question.origin;
-        self.question.origin = if self.is_copy {
-            Some(Origin::Copy)
-        } else {
-            (has_original || is_harmless).then_some(Origin::Original)
-        };
-
-        // A broker writes its probe only after it has lost its mark.
-        if self.question.origin != before {
-            self.search_again(now);
-        }
     }
 }

@@ -56,6 +56,7 @@ pub struct Identity {
     lock: Mutex<Option<DirectoryLock>>,
     formatted: bool,
     has_copy_mark: AtomicBool,
+    is_vouched_for: AtomicBool,
 }
 
 /// The result of comparing a peer's data directory with the one that this broker has on record for that node id.
@@ -186,7 +187,7 @@ impl Identity {
         })?;
 
         if is_copy {
-            copy_mark::write(directory)?;
+            copy_mark::write(directory, copy_mark::COPIED)?;
         }
 
         // Save the new count before sending any message, so that no two processes share a start number.
@@ -195,7 +196,8 @@ impl Identity {
 
         let directory = directory.to_owned();
         Ok(Self {
-            has_copy_mark: AtomicBool::new(copy_mark::exists(&directory)),
+            has_copy_mark: AtomicBool::new(copy_mark::exists(&directory, copy_mark::COPIED)),
+            is_vouched_for: AtomicBool::new(copy_mark::exists(&directory, copy_mark::VOUCHED)),
             directory,
             facts: Mutex::new(facts),
             heard: Mutex::default(),

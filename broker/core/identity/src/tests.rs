@@ -614,3 +614,39 @@ fn the_peers_of_a_directory_of_the_first_release_are_known_until_it_is_converted
     drop(claim(directory.path()).unwrap());
     assert_eq!(first_release_peers(directory.path()), None);
 }
+
+#[test]
+fn an_added_or_replaced_directory_is_an_original_only_once_vouched_for() {
+    let rejoined = Joined {
+        term: Term(2),
+        applied: Index(9),
+    };
+
+    for (founder, joined, is_founding) in [
+        (1, None, true),
+        (2, None, false),
+        (1, Some(rejoined), false),
+    ] {
+        let directory = tempfile::tempdir().unwrap();
+        let start = || {
+            let identity = claim(directory.path()).unwrap();
+            identity
+                .join(BTreeSet::from([NodeId(founder)]), joined)
+                .unwrap();
+            identity
+        };
+        assert_eq!(start().is_original(), is_founding);
+        assert_eq!(start().is_original(), is_founding, "after a restart");
+
+        start().mark_as_copy().unwrap();
+        assert!(start().is_marked_as_copy());
+        assert!(!start().is_original());
+
+        start().mark_as_original().unwrap();
+        assert!(start().is_original());
+
+        // A copy of the directory has the file `vouched` too.
+        start().mark_as_copy().unwrap();
+        assert!(!start().is_original());
+    }
+}

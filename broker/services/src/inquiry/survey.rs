@@ -26,7 +26,7 @@ pub struct Search {
     /// The id of the cluster's bucket.
     pub marker: Option<u128>,
     pub probes: BTreeMap<u32, String>,
-    /// Whether an operator adopts a bucket. Brokers then write their probes even without the marker.
+    /// Whether a bucket is being adopted. Brokers then write their probes even without the marker, or as a copy.
     pub is_adopting: bool,
 }
 
@@ -42,8 +42,8 @@ pub enum Origin {
 pub struct Report {
     /// The options that must be equal on all brokers.
     pub options: BTreeMap<String, String>,
-    /// Whether the broker runs on an adopted copy of a data directory, for which nobody has vouched.
-    pub is_copy: bool,
+    /// `None` if the broker has joined the cluster, and no controller has sent it a conclusion yet.
+    pub origin: Option<Origin>,
     /// Whether the broker has no bucket on purpose.
     pub declines_bucket: bool,
     pub bucket: Option<BucketReport>,

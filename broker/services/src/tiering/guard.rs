@@ -76,8 +76,13 @@ impl GuardedBucket {
     }
 
     /// Returns whether the original of this data directory may still use the bucket. A private bucket was copied too.
-    pub(super) fn is_copy(&self) -> bool {
+    fn is_copy(&self) -> bool {
         self.standing.identity.is_marked_as_copy() && !self.is_private
+    }
+
+    /// Returns whether this broker is known not to share its bucket with an original cluster elsewhere.
+    fn is_owner(&self) -> bool {
+        self.is_private || self.standing.identity.is_original()
     }
 
     /// Looks for the marker now, and fails unless this broker may write.
@@ -86,6 +91,15 @@ impl GuardedBucket {
         if self.is_copy() {
             return Err(BucketError::Misconfigured(COPY_ADVICE.to_owned()));
         }
+
+        // At a lower level, the controller may be of a version that never vouches for a new broker.
+        if !self.is_owner() && self.standing.view.image().feature_level >= BACKUP_STATE_LEVEL {
+            return Err(BucketError::Unavailable(format!(
+                "broker {} is new, and waits for the controller to confirm that the cluster is no copy",
+                self.standing.identity.node()
+            )));
+        }
+
         let Some(id) = self.standing.bucket() else {
             return Ok(());
         };
@@ -202,14 +216,14 @@ impl GuardedBucket {
 
         let known = self.knowledge.lock().probe.clone();
         let mut probe = known.filter(|name| contents.probes.contains(name));
-        if !search.is_adopting && (!is_own || self.is_copy()) {
+        if !search.is_adopting && (!is_own || !self.is_owner()) {
             probe = None;
         } else if probe.is_none() {
             let node = self.standing.identity.node();
             probe = Some(folder.put_probe(node, rand::random()).await?);
 
             // The next start tries again. A copy leaves the original's probes alone.
-            if !self.is_copy() {
+            if self.is_owner() {
                 let _ = folder.delete_probes(node, &contents.probes).await;
             }
         }
@@ -229,14 +243,14 @@ impl GuardedBucket {
     async fn check_write(&self) -> Result<(), BucketError> {
         let expected = self.standing.bucket().map(|id| (id, true));
         let is_known = expected.is_some() && self.knowledge.lock().marker == expected;
-        if is_known && !self.is_copy() {
+        if is_known && self.is_owner() {
             return Ok(());
         }
 
         self.verify().await
     }
 
-    /// Gives the controller time to adopt a new cluster's bucket, or to vouch for a moved data directory.
+    /// Gives the controller time to adopt a new cluster's bucket, or to vouch for a moved or new data directory.
     async fn wait_for_controller(&self) {
         let is_undecided = || {
             let awaits_adoption = self.standing.bucket().is_none()
@@ -248,10 +262,10 @@ impl GuardedBucket {
                 .as_ref()
                 .is_some_and(|question| question.origin.is_some());
 
-            if self.is_copy() {
-                !is_asked
-            } else {
+            if self.is_owner() {
                 awaits_adoption
+            } else {
+                !is_asked
             }
         };
 

@@ -38,6 +38,15 @@ impl Standing {
         }
     }
 
+    /// Returns the cluster's origin, if this broker's data directory shows it.
+    pub(super) fn origin(&self) -> Option<Origin> {
+        if self.identity.is_marked_as_copy() {
+            return Some(Origin::Copy);
+        }
+
+        self.identity.is_original().then_some(Origin::Original)
+    }
+
     /// Returns the state of backups, with this broker's current options.
     pub(super) fn state(&self) -> BackupState {
         let mut state = BackupState::clone(&self.view.image().backups);
@@ -76,14 +85,16 @@ impl Standing {
     }
 
     async fn note_origin(&self, origin: Origin) {
-        if self.identity.is_marked_as_copy() == (origin == Origin::Copy) {
+        // An original is never marked. It may have been down while the others moved, and now vouches for them.
+        let known = self.origin();
+        if known == Some(origin) || known == Some(Origin::Original) {
             return;
         }
 
         let identity = Arc::clone(&self.identity);
         let write = move || match origin {
             Origin::Copy => identity.mark_as_copy(),
-            Origin::Original => identity.clear_copy_mark(),
+            Origin::Original => identity.mark_as_original(),
         };
         if let Ok(Err(error)) = tokio::task::spawn_blocking(write).await {
             tracing::warn!(%error, "failed to record whether this cluster is a copy");

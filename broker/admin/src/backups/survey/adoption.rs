@@ -1,6 +1,7 @@
 //! Makes a bucket the cluster's own: by itself if the cluster has none, and otherwise at an operator's request.
 
 use super::comparison::{Answers, Comparison};
+use super::ownership::Ownership;
 use super::warnings::{first_failure, named, split_cause};
 use super::{Memory, Verdict};
 use crate::OperationError;
@@ -113,7 +114,7 @@ impl Host<'_> {
 
         // This term may have had no survey yet, or only one that too few brokers answered. A copy would then pass for
         // the original, adopt its bucket unchecked, and delete its newer objects.
-        memory.note_origin(&answers, self.now().monotonic);
+        let ownership = memory.note_origin(&answers, self.now().monotonic);
 
         let refuse = |cause: String| {
             OperationError::Invalid(format!("the bucket was not adopted, because {cause}"))
@@ -124,7 +125,10 @@ impl Host<'_> {
 
         let holdings = self.holdings().await?;
         let mut risk = holdings.risk();
-        if risk.is_none() && memory.is_copy && Box::pin(self.has_unknown_uploads()).await? {
+        if risk.is_none()
+            && ownership != Ownership::Proven
+            && Box::pin(self.has_unknown_uploads()).await?
+        {
             risk = Some(UNKNOWN_UPLOADS_CAUSE.to_owned());
         }
 
@@ -138,7 +142,6 @@ impl Host<'_> {
             .excluded
             .retain(|node| !comparison.sharing.contains(node));
         let id = self.establish(&mut memory, None).await?;
-        memory.is_copy = false;
         memory.question.origin = Some(Origin::Original);
         Box::pin(self.survey(&mut memory)).await;
 

@@ -13,8 +13,6 @@ pub(super) struct Answers {
     pub outdated: Vec<NodeId>,
     /// The number of brokers, with those that are down or have not registered yet.
     pub expected: usize,
-    /// The number of the metadata group's voters.
-    pub voters: usize,
 }
 
 /// The brokers that have answered, by their use of the bucket.
