@@ -39,7 +39,7 @@ procedures! {
     lost_brokers::no_usable_replica: ["Recreating a partition without its records"],
     buckets::bucket_backups: ["Backing up", "Restoring a topic", "Restoring a backup"],
     backups::rolling_backups: ["Copying a data directory", "Restoring from data directories"],
-    backups::corrupt_backups: ["Corrupt backups"],
+    backups::corrupt_backups: ["Corrupt copies"],
     backups::moved_directory: ["Moving a data directory"],
 }
 

@@ -147,7 +147,7 @@ fn scrub_step<D: Disk>(
     }
 }
 
-/// The state that limits the rate of one checksum scan of all logs. docs/recovery.md states the resulting times.
+/// The state that limits the rate of one checksum scan of all logs. docs/limits.md states the resulting times.
 #[derive(Default)]
 struct Pass {
     /// True for the first scan after startup. It never slows down, because startup does not verify the entries of
