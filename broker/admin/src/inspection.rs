@@ -7,6 +7,7 @@
 
 pub mod answer_cache;
 pub mod excerpts;
+mod group_history;
 pub mod history;
 pub mod metadata;
 pub(crate) mod overview;
@@ -82,6 +83,10 @@ impl Inspection {
                 Inquiry::Broker => (json_text(&self.own_report()), Vec::new()),
                 Inquiry::History => (json_text(&self.history.lock().samples), Vec::new()),
                 Inquiry::RecentHistory => (json_text(&self.history.lock().recent()), Vec::new()),
+                Inquiry::GroupHistories(group) => {
+                    let histories = self.history.lock().groups.select(group.as_deref());
+                    (json_text(&histories), Vec::new())
+                }
                 Inquiry::Configs => (json_text(&self.own_configs()), Vec::new()),
                 Inquiry::Usage => (json_text(&self.own_usage().await), Vec::new()),
                 Inquiry::Offsets {

@@ -52,6 +52,9 @@ pub enum Inquiry {
     History,
     /// Asks for only the last two minutes of `History`.
     RecentHistory,
+    /// Asks for the last hour of one consumer group, or for the last two minutes of all that lag. The answer is a list of
+    /// `GroupHistory`.
+    GroupHistories(Option<String>),
     /// Asks for the broker's startup options, without secrets. The answer is a list of `BrokerConfig`.
     Configs,
     /// Asks for a `TopicUsage` by topic name, for the partitions that the broker leads.
@@ -165,6 +168,7 @@ impl Inquiry {
             Self::Broker
             | Self::History
             | Self::RecentHistory
+            | Self::GroupHistories(_)
             | Self::Configs
             | Self::EtcdUrl
             | Self::RedisListener

@@ -93,7 +93,11 @@ fn the_cli_the_console_and_top_show_the_same_findings() {
         let fields = ["healthy", "problems", "warnings"];
         let agree = fields.iter().all(|field| cli[field] == console[field]);
 
-        if agree && cli["warnings"].to_string().contains(warning) {
+        let has_code = console["findings"]
+            .to_string()
+            .contains("\"kafka_listener_missing\"");
+
+        if agree && has_code && cli["warnings"].to_string().contains(warning) {
             Ok(())
         } else {
             Err((cli, console))

@@ -12,6 +12,7 @@ mod cluster;
 mod cluster_size;
 mod common;
 mod compacted;
+mod console_operations;
 mod console_redrive;
 mod damaged;
 mod damaged_backups;

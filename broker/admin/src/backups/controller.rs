@@ -238,7 +238,12 @@ impl Controller {
             failure = outcome.as_ref().err().cloned();
             last_attempt = (host.now().monotonic, Duration::ZERO);
 
-            self.change_summary(service, |summary| summarise(&outcome, summary));
+            self.change_summary(service, |summary| {
+                summarise(&outcome, summary);
+                if let Some(error) = &failure {
+                    summary.failure = Some((host.now().wall.0, error.to_string()));
+                }
+            });
             self.backups
                 .finish(outcome.map(|(backup, findings)| description_of(&backup, &findings)));
         }

@@ -1,13 +1,13 @@
 //! Lists and describes backups and uploads.
 
 use super::{Backups, Destination};
-use crate::OperationError;
+use crate::{Admin, OperationError};
 use futures_util::future::{BoxFuture, join_all};
 use raftline_proto::backup_api as api;
-use raftline_proto::ids::NodeId;
+use raftline_proto::ids::{GroupId, NodeId};
 use raftline_proto::ordering::{CollectOrdered, Order};
 use raftline_services::inquiry::backups::BackupInquiry;
-use raftline_services::tiering::status::UploadStatus;
+use raftline_services::tiering::status::{BackupSummary, UploadStatus};
 use raftline_shard::image::TopicImage;
 use raftline_shard::topic_configs::tiers::topic_uploads;
 use raftline_tiering::backup::catalog::Catalog;
@@ -16,6 +16,17 @@ use raftline_tiering::backup::{self, Backup, BackupId, TopicBackup};
 use raftline_tiering::bucket::Bucket;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+
+impl Admin {
+    /// Asks the controller for the state of the backups, without contacting the bucket. The caller checks that the
+    /// client may describe the cluster.
+    pub fn backup_summary(&self) -> BoxFuture<'_, Result<Option<BackupSummary>, OperationError>> {
+        Box::pin(
+            self.backups
+                .ask_leader::<Option<BackupSummary>>(GroupId::COORDINATOR, BackupInquiry::Summary),
+        )
+    }
+}
 
 impl Backups {
     /// Lists the backups in the bucket.

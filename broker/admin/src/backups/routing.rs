@@ -86,6 +86,7 @@ impl Backups {
                 let response = controller.poll_adoption(&ticket, accept_loss).await?;
                 success(Packed::of_message(&response))
             }
+            BackupInquiry::Summary => success(self.tiering.backup_summary()),
             BackupInquiry::MarksChanged => {
                 Box::pin(self.own_controller()?.read_labels(self)).await?;
                 success(())

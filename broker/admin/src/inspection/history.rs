@@ -2,6 +2,7 @@
 //! It also keeps copies of the other brokers' samples, so that a broker's history outlives that broker.
 
 use super::Inspection;
+use super::group_history::GroupHistories;
 use crate::metrics::groups::lags;
 use raftline_coordinators::consumer_groups::types::ListGroups;
 use raftline_engine::telemetry::counters::DistributionSnapshot;
@@ -21,6 +22,7 @@ pub(super) struct History {
     pub(super) samples: VecDeque<HistorySample>,
     /// Each topic's traffic per second in the last interval.
     pub(super) rates: BTreeMap<TopicId, [f64; 4]>,
+    pub(super) groups: GroupHistories,
     /// Up to `SAMPLES_MAX` samples of each broker, by time.
     copies: BTreeMap<NodeId, BTreeMap<i64, HistorySample>>,
 }
@@ -95,11 +97,15 @@ impl Inspection {
                     .latency
                     .as_ref()
                     .and_then(|it| p99_ms(it, before.latency.as_ref())),
-                lag: lags.iter().map(|(_, lag)| lag).sum(),
+                lag: lags.iter().map(|it| it.lag).sum(),
                 disk_bytes,
             };
 
             let is_copy_due = sample.time % COPY_INTERVAL_SECONDS == 0;
+            self.history
+                .lock()
+                .groups
+                .record(sample.time, &here.groups, &lags);
             self.history.lock().record(sample, rates);
             before = now;
 

@@ -4,7 +4,7 @@ use super::answer_cache::RecentAnswers;
 use super::{Inspection, metadata};
 use crate::blocking::spawn_blocking;
 use crate::findings::{
-    self, ClusterState, Finding, FindingCode, Findings, NoStatus, messages, wording,
+    self, ClusterState, Finding, FindingCode, Findings, NoStatus, Severity, messages, wording,
 };
 use crate::limits::{SHARED_AGE_MAX, VERDICT_AGE_MAX};
 use crate::operations::cluster::NodeStatus;
@@ -18,7 +18,9 @@ use raftline_proto::ordering::Order;
 use raftline_proto::time::Monotonic;
 use raftline_services::broker::Broker;
 use raftline_services::broker_liveness::PARTITIONS_AT_ONCE;
-use raftline_services::inquiry::documents::{BrokerOverview, BrokerReport, ClusterOverview};
+use raftline_services::inquiry::documents::{
+    BrokerOverview, BrokerReport, ClusterOverview, OverviewFinding,
+};
 use raftline_services::inquiry::{Inquiry, InquiryError, json_text};
 use raftline_services::request::RequestContext;
 use raftline_shard::image::TopicImage;
@@ -231,6 +233,7 @@ fn overview(broker: &Broker, nodes: Statuses, mut reports: Reports) -> ClusterOv
     let Findings { problems, warnings } = findings::of_cluster(&state);
 
     let sentence = headline(&problems);
+    let details = problems.iter().chain(&warnings).map(with_subject).collect();
     let problems = messages(&problems);
 
     let mut led: HashMap<Option<u32>, usize> = HashMap::new();
@@ -260,10 +263,22 @@ fn overview(broker: &Broker, nodes: Statuses, mut reports: Reports) -> ClusterOv
         sentence,
         problems,
         warnings: messages(&warnings),
+        findings: details,
         brokers,
         coordinator: state.metadata.coordinator_node,
         topics: state.metadata.topics.len(),
         partitions: led.values().sum(),
+    }
+}
+
+fn with_subject(finding: &Finding) -> OverviewFinding {
+    OverviewFinding {
+        code: json_text(&finding.code).trim_matches('"').to_owned(),
+        is_problem: finding.severity == Severity::Problem,
+        message: finding.message.clone(),
+        broker: finding.subject.broker,
+        topic: finding.subject.topic.clone(),
+        link: finding.subject.link.clone(),
     }
 }
 

@@ -13,6 +13,14 @@ use raftline_services::limits;
 use raftline_services::replicas::ReplicaQueries;
 use std::collections::HashSet;
 
+/// A consumer group's progress, summed over the partitions in which it has committed an offset.
+pub(crate) struct GroupLag<'g> {
+    pub(crate) group: &'g str,
+    pub(crate) lag: u64,
+    pub(crate) committed: u64,
+    pub(crate) partitions: usize,
+}
+
 impl Metrics {
     pub(super) async fn gather_groups(&self, found: &mut SampleSet) {
         let (here, _) = self
@@ -36,7 +44,7 @@ impl Metrics {
 
         let members = others.iter().map(|group| u64::from(group.members)).sum();
         found.by("raftline_group_members", OTHERS, members);
-        for (group, lag) in self.lags(&busiest).await {
+        for GroupLag { group, lag, .. } in self.lags(&busiest).await {
             found.by("raftline_group_lag_records", group, lag);
         }
 
@@ -45,12 +53,12 @@ impl Metrics {
             found.by(
                 "raftline_group_lag_records",
                 OTHERS,
-                lags.into_iter().map(|(_, lag)| lag).sum(),
+                lags.iter().map(|it| it.lag).sum(),
             );
         }
     }
 
-    async fn lags<'g>(&self, groups: &'g [GroupListing]) -> Vec<(&'g str, u64)> {
+    async fn lags<'g>(&self, groups: &'g [GroupListing]) -> Vec<GroupLag<'g>> {
         lags(
             &self.broker.view,
             &self.broker.groups,
@@ -68,7 +76,7 @@ pub(crate) async fn lags<'g>(
     coordinators: &GroupCoordinators,
     replicas: &ReplicaQueries,
     groups: &'g [GroupListing],
-) -> Vec<(&'g str, u64)> {
+) -> Vec<GroupLag<'g>> {
     let image = view.image();
     let mut committed = Vec::new();
     let mut asked = HashSet::new();
@@ -109,15 +117,24 @@ pub(crate) async fn lags<'g>(
     }
 
     let ends = replicas.ends(asked).await;
-    let lag = |offsets: Vec<(GroupId, u64)>| -> Option<u64> {
+    let lag = |offsets: &[(GroupId, u64)]| -> Option<u64> {
         let behind = offsets.iter().map(|(partition, offset)| {
             ends.get(partition).map(|end| end.0.saturating_sub(*offset))
         });
         behind.sum()
     };
 
-    committed
-        .into_iter()
-        .filter_map(|(group, offsets)| Some((group, lag(offsets)?)))
-        .collect()
+    let mut lags = Vec::new();
+    for (group, offsets) in committed {
+        if let Some(lag) = lag(&offsets) {
+            lags.push(GroupLag {
+                group,
+                lag,
+                committed: offsets.iter().map(|it| it.1).fold(0, u64::saturating_add),
+                partitions: offsets.len(),
+            });
+        }
+    }
+
+    lags
 }

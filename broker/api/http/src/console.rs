@@ -15,13 +15,16 @@ mod changes;
 mod codecs;
 mod encoding;
 mod event_stream;
+mod group_history;
 mod groups;
 mod lags;
 mod letters;
+mod link_actions;
 mod links;
 mod messages;
 mod offsets;
 mod records;
+mod restores;
 mod sessions;
 mod share_configs;
 mod shares;
@@ -293,6 +296,16 @@ pub(crate) fn routes(paths: Routes) -> Routes {
             "/console/api/group",
             ("ConsoleGroup", Describe, ByName),
             view!(groups::group),
+        )
+        .serve(
+            "/console/api/group-history",
+            ("ConsoleGroupHistory", Describe, ByName),
+            view!(group_history::of_group),
+        )
+        .serve(
+            "/console/api/lagging-groups",
+            ("ConsoleLaggingGroups", Describe, DESCRIBES),
+            view!(group_history::of_lagging),
         )
         .serve(
             "/console/api/subjects",
@@ -585,6 +598,26 @@ pub(crate) fn routes(paths: Routes) -> Routes {
             view!(links::describe),
         )
         .serve(
+            "/console/api/link-pause",
+            ("ConsolePauseLink", Alter, ALTERS),
+            put(link_actions::pause),
+        )
+        .serve(
+            "/console/api/link-pause",
+            ("ConsoleResumeLink", Alter, ALTERS),
+            delete(link_actions::resume),
+        )
+        .serve(
+            "/console/api/link-comparison",
+            ("ConsoleVerifyLink", Alter, ALTERS),
+            put(link_actions::verify),
+        )
+        .serve(
+            "/console/api/link-promotion",
+            ("ConsolePromoteLink", Alter, ALTERS),
+            put(link_actions::promote),
+        )
+        .serve(
             "/console/api/backups",
             ("ConsoleBackups", Describe, DESCRIBES),
             view!(backups::list),
@@ -593,6 +626,26 @@ pub(crate) fn routes(paths: Routes) -> Routes {
             "/console/api/backup",
             ("ConsoleBackup", Describe, DESCRIBES),
             view!(backups::describe),
+        )
+        .serve(
+            "/console/api/backup",
+            ("ConsoleCreateBackup", Alter, ALTERS),
+            put(backups::create),
+        )
+        .serve(
+            "/console/api/backup-status",
+            ("ConsoleBackupStatus", Describe, DESCRIBES),
+            view!(backups::status),
+        )
+        .serve(
+            "/console/api/restore",
+            ("ConsoleRestore", Describe, DESCRIBES),
+            view!(restores::describe),
+        )
+        .serve(
+            "/console/api/restore",
+            ("ConsoleRestoreTopic", Alter, ALTERS),
+            put(restores::start),
         )
         .serve(
             "/console/api/uploads",

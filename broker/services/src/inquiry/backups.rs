@@ -35,6 +35,8 @@ pub enum BackupInquiry {
     MarksChanged,
     /// Asks the controller to adopt the brokers' bucket, for a repair. The answer is a packed `AdoptBucketResponse`.
     Adopt { ticket: String, accept_loss: bool },
+    /// Asks the controller for its `BackupSummary`, which may be null. Since feature level 17.
+    Summary,
 }
 
 /// The reason for a backup. Requests that share a backup get the last of their purposes in this order.

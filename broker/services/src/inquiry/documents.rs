@@ -14,11 +14,25 @@ pub struct ClusterOverview {
     pub sentence: String,
     pub problems: Vec<String>,
     pub warnings: Vec<String>,
+    /// The problems and then the warnings, with their codes and subjects.
+    pub findings: Vec<OverviewFinding>,
     pub brokers: Vec<BrokerOverview>,
     /// The controller.
     pub coordinator: Option<u32>,
     pub topics: usize,
     pub partitions: usize,
+}
+
+/// A problem or a warning of the health check.
+#[derive(Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
+pub struct OverviewFinding {
+    pub code: String,
+    pub is_problem: bool,
+    pub message: String,
+    pub broker: Option<u32>,
+    pub topic: Option<String>,
+    pub link: Option<String>,
 }
 
 /// A broker's metadata, with its report if it answered.
@@ -89,6 +103,27 @@ pub struct HistorySample {
     pub lag: u64,
     /// The size of all logs on this broker.
     pub disk_bytes: u64,
+}
+
+/// A consumer group's samples, oldest first. The field names are part of the protocol between brokers.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
+pub struct GroupHistory {
+    pub group: String,
+    pub members: u32,
+    /// The number of partitions with a committed offset.
+    pub partitions: usize,
+    pub samples: Vec<GroupSample>,
+}
+
+/// The sums of a consumer group's lags and committed offsets at one time.
+#[derive(Clone, Serialize, Deserialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
+pub struct GroupSample {
+    /// Seconds since 1970.
+    pub time: i64,
+    pub lag: u64,
+    pub committed: u64,
 }
 
 /// The state of a replica's log. `last`, `commit` and `durable` are entry indexes; `start` and `end` are offsets.

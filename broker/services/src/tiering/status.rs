@@ -43,6 +43,9 @@ pub struct BackupSummary {
     pub consistent_at_ms: Option<i64>,
     /// The reason why the last attempt failed or is not consistent.
     pub problem: Option<String>,
+    /// The time and the cause of this controller's last failed attempt. It remains after a later success.
+    #[serde(default)]
+    pub failure: Option<(i64, String)>,
     /// The id of the last backup and its first damage, if it is damaged.
     #[serde(default)]
     pub damage: Option<(String, String)>,

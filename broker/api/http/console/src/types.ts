@@ -21,11 +21,44 @@ export type BackupDetails = { total: number, time: number, consistent: boolean, 
  */
 export type BackupOmissions = { topics: number, examples: Array<string>, };
 
+export type BackupOrder = {
+/**
+ * Empty at first, and then the ticket of the previous response.
+ */
+ticket: string, };
+
 export type BackupRow = { id: string, time: number, consistent: boolean,
 /**
  * Null until the backup's description has been read.
  */
 left_out: BackupOmissions | null, };
+
+/**
+ * The controller's knowledge of the backups. Times are in milliseconds since 1970.
+ */
+export type BackupStatus = { now: number,
+/**
+ * The time of the newest consistent backup.
+ */
+consistent_at: number | null,
+/**
+ * The reason why the last attempt failed or is not consistent.
+ */
+problem: string | null,
+/**
+ * The time and the cause of the last failed attempt.
+ */
+failure: [number, string] | null,
+/**
+ * Zero if backups are taken only on request.
+ */
+interval_ms: number, retention_ms: number, };
+
+export type BackupStep = { ticket: string,
+/**
+ * Null until the backup is finished.
+ */
+id: string | null, inconsistencies: Array<string>, };
 
 export type BackupTopicRow = { name: string, partitions: number, offsets: number | null,
 /**
@@ -85,6 +118,16 @@ export type BrokerReport = { version: string, uptime_ms: number, disk_free_bytes
  */
 not_safe_to_stop: Array<string> | null, };
 
+export type BucketFacts = { total: number,
+/**
+ * Null if the viewer may not describe the configs.
+ */
+url: string | null,
+/**
+ * The uploaded bytes of all topics, whatever the filter.
+ */
+size: number, };
+
 /**
  * The response to a cancellation.
  */
@@ -99,11 +142,31 @@ export type Caveats = { pause: string | null, obstacles: Array<string>, obstacle
 /**
  * The health of the cluster and its brokers.
  */
-export type ClusterOverview = { healthy: boolean, sentence: string, problems: Array<string>, warnings: Array<string>, brokers: Array<BrokerOverview>,
+export type ClusterOverview = { healthy: boolean, sentence: string, problems: Array<string>, warnings: Array<string>,
+/**
+ * The problems and then the warnings, with their codes and subjects.
+ */
+findings: Array<OverviewFinding>, brokers: Array<BrokerOverview>,
 /**
  * The controller.
  */
 coordinator: number | null, topics: number, partitions: number, };
+
+export type ComparisonOrder = { topic: string, partition: number,
+/**
+ * Empty at first, and then the cursor of the previous response.
+ */
+cursor: string,
+/**
+ * Whether to also report the topics and groups that the link selects, but lacks.
+ */
+check_selection: boolean, };
+
+export type ComparisonStep = { done: boolean, cursor: string, records: number, difference_count: number,
+/**
+ * The offset and the description of the first differences.
+ */
+differences: Array<[number, string]>, problems: Array<LinkProblem>, };
 
 /**
  * The response to a compatibility check. Only a verbose one has messages.
@@ -134,6 +197,15 @@ first: number, text: string, };
 
 export type Forecast = { node: number, liveness: string, before: Load, after: Load, };
 
+/**
+ * A consumer group's samples, oldest first. The field names are part of the protocol between brokers.
+ */
+export type GroupHistory = { group: string, members: number,
+/**
+ * The number of partitions with a committed offset.
+ */
+partitions: number, samples: Array<GroupSample>, };
+
 export type GroupListFacts = { total: number,
 /**
  * Whether every coordinator answered.
@@ -153,6 +225,15 @@ export type GroupMember = { id: string, client: string, host: string, partitions
 export type GroupPartition = { topic: string, partition: number, committed: number | null, end: number | null, lag: number | null, member: string | null, };
 
 export type GroupRow = { name: string, state: string, type: string, members: number, coordinator: number, lag: number | null, lag_gap: LagGap | null, };
+
+/**
+ * The sums of a consumer group's lags and committed offsets at one time.
+ */
+export type GroupSample = {
+/**
+ * Seconds since 1970.
+ */
+time: number, lag: number, committed: number, };
 
 export type GroupSummary = { state: string, members: Array<GroupMember>, lag: number | null, lag_gap: LagGap | null, total: number, topics: Array<string>, may_reset: boolean, may_delete: boolean, };
 
@@ -387,6 +468,11 @@ partitions: number,
  */
 replication: number, configs: { [key in string]: string }, };
 
+/**
+ * A problem or a warning of the health check.
+ */
+export type OverviewFinding = { code: string, is_problem: boolean, message: string, broker: number | null, topic: string | null, link: string | null, };
+
 export type ParsedLine = { partition: number | null, content: RecordContent, };
 
 export type PartitionRow = { partition: number, leader: number | null, term: number | null, start: number | null, end: number | null,
@@ -402,6 +488,22 @@ export type Plan = { moves: Array<Move>, moves_total: number, bytes_total: numbe
 export type PlannedOffset = { topic: string, partition: number, current: number | null, new: number, end: number, };
 
 export type ProducedAt = { partition: number, offset: number, };
+
+export type PromotionOrder = { dry_run: boolean, };
+
+export type PromotionStep = {
+/**
+ * One of `blocked`, `ready`, `ending` and `done`.
+ */
+state: string, blockers: Array<LinkProblem>, warnings: Array<LinkProblem>, topics: number,
+/**
+ * The transactions that were open when copying ended.
+ */
+aborted_transactions: number,
+/**
+ * The offsets that the source has beyond the copy.
+ */
+late_records: number, };
 
 export type QuotaChange = {
 /**
@@ -483,6 +585,12 @@ export type ReplicaCell = { node: number, up: boolean, in_sync: boolean, witness
 export type ReplicaLogState = { term: number, last: number, commit: number, durable: number, start: number, end: number, stable: number | null, bytes: number, } | { closed: string, };
 
 export type ResetPlan = { rows: Array<PlannedOffset>, };
+
+export type RestoreOrder = { backup: string, new_name: string, with_groups: boolean, dry_run: boolean, };
+
+export type RestorePlan = { topic: string, warnings: Array<string>, };
+
+export type RestoreProgress = { backup: string, done: boolean, offsets_done: number, offsets_total: number, errors: Array<string>, losses: Array<string>, };
 
 export type ScanProgress = { partition: number,
 /**
@@ -597,13 +705,30 @@ export type TopicRow = { name: string, partitions: number, replication: number, 
 /**
  * Null only if the viewer may not describe the configs.
  */
-cleanup: string | null, leaderless: number, under_replicated: number, };
+cleanup: string | null, leaderless: number, under_replicated: number, traits: TopicTraits, };
 
 export type TopicSummary = { id: string, partitions: number, replication: number, records: number | null, size: number | null, rate: number | null,
 /**
  * Null only if the viewer may not describe the configs.
  */
-cleanup: string | null, retention_ms: string | null, remote_size: number | null, may_read: boolean, may_write: boolean, may_add_partitions: boolean, may_delete_records: boolean, may_delete: boolean, };
+cleanup: string | null, retention_ms: string | null, remote_size: number | null, may_read: boolean, may_write: boolean, may_add_partitions: boolean, may_delete_records: boolean, may_delete: boolean, traits: TopicTraits, };
+
+/**
+ * The ways in which a topic differs from a plain one.
+ */
+export type TopicTraits = {
+/**
+ * False if the viewer may not describe the configs.
+ */
+tiered: boolean, table: boolean,
+/**
+ * The link that copies the topic.
+ */
+link: string | null, restoring: boolean,
+/**
+ * The reason why clients cannot write to the topic.
+ */
+read_only: string | null, };
 
 export type TransactionListFacts = { total: number,
 /**

@@ -1,27 +1,67 @@
-//! Lists backups and uploads. The routes require `describe` on the cluster.
+//! Takes and lists backups, and lists uploads. The views require `describe` on the cluster.
 
 use super::{
-    Empty, ViewQuery, ViewResult, Viewer, list_view, listing, not_found, order_by_cached_key,
+    Action, Body, Done, Empty, ViewQuery, ViewResult, Viewer, list_view, listing, not_found,
+    order_by_cached_key,
 };
 use crate::json::HttpError;
+use axum::Json;
 use raftline_admin::OperationError;
 use raftline_admin::inspection::answer_cache::RecentAnswers;
 use raftline_admin::operations::backups as operations;
+use raftline_proto::access::{Operation, Resource};
 use raftline_proto::backup_api as pb;
 use raftline_proto::ordering::Order;
-use serde::Serialize;
+use raftline_services::inquiry::json_text;
+use serde::{Deserialize, Serialize};
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 /// The answers that all open pages share.
 #[derive(Default)]
 pub(super) struct BucketAnswers {
-    backups: RecentAnswers<(), Result<pb::ListBackupsResponse, OperationError>>,
+    /// The number of backups that this console has taken. It is the key of the list, which then shows each at once.
+    taken: AtomicU64,
+    backups: RecentAnswers<u64, Result<pb::ListBackupsResponse, OperationError>>,
     descriptions: RecentAnswers<String, Result<pb::DescribeBackupResponse, OperationError>>,
     /// By the id of each listed backup. A backup never changes, so its description is read once.
     omissions: tokio::sync::Mutex<HashMap<String, BackupOmissions>>,
     uploads: RecentAnswers<(), Result<pb::DescribeBucketResponse, OperationError>>,
+}
+
+/// The controller's knowledge of the backups. Times are in milliseconds since 1970.
+#[derive(Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
+struct BackupStatus {
+    now: i64,
+    /// The time of the newest consistent backup.
+    consistent_at: Option<i64>,
+    /// The reason why the last attempt failed or is not consistent.
+    problem: Option<String>,
+    /// The time and the cause of the last failed attempt.
+    failure: Option<(i64, String)>,
+    /// Zero if backups are taken only on request.
+    interval_ms: u64,
+    retention_ms: u64,
+}
+
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
+#[serde(deny_unknown_fields)]
+pub(super) struct BackupOrder {
+    /// Empty at first, and then the ticket of the previous response.
+    ticket: String,
+}
+
+#[derive(Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
+pub(super) struct BackupStep {
+    ticket: String,
+    /// Null until the backup is finished.
+    id: Option<String>,
+    inconsistencies: Vec<String>,
 }
 
 #[derive(Serialize)]
@@ -75,21 +115,73 @@ struct UploadRow {
 
 #[derive(Serialize)]
 #[cfg_attr(test, derive(ts_rs::TS))]
+struct BucketFacts {
+    total: usize,
+    /// Null if the viewer may not describe the configs.
+    url: Option<String>,
+    /// The uploaded bytes of all topics, whatever the filter.
+    size: u64,
+}
+
+#[derive(Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 struct MissingBucket {
     total: usize,
     /// The reason why the cluster cannot use a bucket.
     disabled: String,
 }
 
+/// Reports the last success and the last failure. It works during an outage of the bucket.
+pub(super) async fn status(viewer: &Viewer, _: &ViewQuery) -> ViewResult {
+    let request = operations::DescribeBackupSettings(pb::DescribeBackupSettingsRequest {});
+    let settings = match viewer.call(request).await {
+        Ok(settings) => settings,
+        Err(error) => return failed_list(&error),
+    };
+    let summary = viewer.admin.backup_summary().await?.unwrap_or_default();
+
+    Ok(json_text(&BackupStatus {
+        now: viewer.broker.clock.now().wall.0,
+        consistent_at: summary.consistent_at_ms,
+        problem: summary.problem,
+        failure: summary.failure,
+        interval_ms: settings.interval_ms,
+        retention_ms: settings.retention_ms,
+    }))
+}
+
+/// Requests a backup, or waits briefly for a requested one.
+pub(super) async fn create(Action(viewer, _): Action, body: Body<BackupOrder>) -> Done<BackupStep> {
+    let order = body?.0;
+    let request = pb::CreateBackupRequest {
+        ticket: order.ticket,
+    };
+    let response = viewer.call(operations::CreateBackup(request)).await?;
+
+    let mut step = BackupStep {
+        ticket: response.ticket,
+        id: None,
+        inconsistencies: Vec::new(),
+    };
+    if let Some(backup) = response.backup {
+        viewer.console.bucket.taken.fetch_add(1, Ordering::Relaxed);
+        step.id = Some(backup.id);
+        step.inconsistencies = backup.inconsistencies;
+    }
+
+    Ok(Json(step))
+}
+
 /// Lists the backups, newest first.
 pub(super) async fn list(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
     let now = viewer.broker.clock.monotonic();
+    let taken = viewer.console.bucket.taken.load(Ordering::Relaxed);
     let asked = Box::pin(viewer.call(operations::ListBackups(pb::ListBackupsRequest {})));
     let answer = viewer
         .console
         .bucket
         .backups
-        .get_within(BUCKET_READ_INTERVAL, now, (), asked)
+        .get_within(BUCKET_READ_INTERVAL, now, taken, asked)
         .await;
     let backups = match &*answer {
         Ok(response) => &response.backups,
@@ -170,11 +262,27 @@ pub(super) async fn uploads(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
         Err(error) => return failed_list(error),
     };
 
+    let size = topics
+        .iter()
+        .flat_map(|topic| &topic.partitions)
+        .map(|partition| partition.uploaded_bytes)
+        .fold(0, u64::saturating_add);
+
+    let mut url = None;
+    if viewer.may(Operation::DescribeConfigs, Resource::CLUSTER) {
+        url = viewer
+            .broker
+            .tiering
+            .options()
+            .map(|options| options.location.to_string());
+    }
+
     topics.retain(|topic| topic.name.contains(&query.filter));
     order_by_cached_key(&mut topics, |topic| first_error(topic).is_none());
 
     let (total, shown) = query.window(topics);
-    Ok(listing(shown.into_iter().map(upload_row), total))
+    let rows = shown.into_iter().map(upload_row);
+    Ok(list_view(rows, BucketFacts { total, url, size }))
 }
 
 async fn description(
@@ -196,8 +304,11 @@ async fn description(
         .await
 }
 
+/// Ignores `__transaction_state`, which no backup has and no restore needs.
 fn omissions_of(topics: &[pb::BackupTopic]) -> BackupOmissions {
-    let omitted = topics.iter().filter(|topic| !topic.left_out.is_empty());
+    let omitted = topics
+        .iter()
+        .filter(|topic| !topic.left_out.is_empty() && topic.name != "__transaction_state");
 
     BackupOmissions {
         topics: omitted.clone().count(),
@@ -275,4 +386,24 @@ pub(super) fn declare(types: &mut super::typescript::Declarations) {
     types.add::<BackupTopicRow>();
     types.add::<UploadRow>();
     types.add::<MissingBucket>();
+    types.add::<BucketFacts>();
+    types.add::<BackupStatus>();
+    types.add::<BackupOrder>();
+    types.add::<BackupStep>();
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_state_of_transactions_is_no_omission() {
+        let topics = ["__transaction_state", "scratch"].map(|name| pb::BackupTopic {
+            name: name.to_owned(),
+            left_out: "not uploaded".to_owned(),
+            ..<_>::default()
+        });
+
+        assert_eq!(omissions_of(&topics).examples, ["scratch"]);
+    }
 }

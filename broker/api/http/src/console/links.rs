@@ -47,7 +47,7 @@ struct LinkedPartition {
 
 #[derive(Serialize)]
 #[cfg_attr(test, derive(ts_rs::TS))]
-struct LinkProblem {
+pub(super) struct LinkProblem {
     severity: String,
     resource: String,
     message: String,
@@ -143,7 +143,7 @@ fn row(topic: &pb::LinkedTopic, partition: &pb::LinkedPartition) -> LinkedPartit
     }
 }
 
-fn problem(problem: &pb::Problem) -> LinkProblem {
+pub(super) fn problem(problem: &pb::Problem) -> LinkProblem {
     LinkProblem {
         severity: words(problem.severity().as_str_name(), "SEVERITY_"),
         resource: problem.resource.clone(),
@@ -153,7 +153,7 @@ fn problem(problem: &pb::Problem) -> LinkProblem {
 }
 
 /// Converts the name of a protobuf enum's value, such as `TOPIC_PHASE_FAILED_OVER`, to `failed over`.
-fn words(name: &str, prefix: &str) -> String {
+pub(super) fn words(name: &str, prefix: &str) -> String {
     match name.trim_start_matches(prefix) {
         "UNSPECIFIED" => "unknown".to_owned(),
         value => value.to_ascii_lowercase().replace('_', " "),

@@ -15,6 +15,7 @@ use raftline_services::partitions::Writable;
 use raftline_shard::image::TopicImage;
 use raftline_shard::topic_configs::machines::machine_of;
 use raftline_shard::topic_configs::tables::is_table;
+use raftline_shard::topic_configs::tiers::is_tiered;
 use raftline_shard::topic_configs::{ConfigKey, effective};
 use raftline_shard::types::ControllerCommand;
 use serde::{Deserialize, Serialize};
@@ -56,6 +57,21 @@ struct TopicRow {
     cleanup: Option<String>,
     leaderless: usize,
     under_replicated: usize,
+    traits: TopicTraits,
+}
+
+/// The ways in which a topic differs from a plain one.
+#[derive(Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
+struct TopicTraits {
+    /// False if the viewer may not describe the configs.
+    tiered: bool,
+    table: bool,
+    /// The link that copies the topic.
+    link: Option<String>,
+    restoring: bool,
+    /// The reason why clients cannot write to the topic.
+    read_only: Option<String>,
 }
 
 #[derive(Serialize)]
@@ -76,6 +92,7 @@ struct TopicSummary {
     may_add_partitions: bool,
     may_delete_records: bool,
     may_delete: bool,
+    traits: TopicTraits,
 }
 
 /// Lists the visible topics. As in Kafka, sizes and rates need permission to describe the cluster. The sort uses only
@@ -143,6 +160,7 @@ pub(super) async fn list(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
             size: measured(topic).map(|it| it.bytes),
             rate: measured(topic).map(|it| it.rate),
             cleanup: config(viewer, topic, "cleanup.policy"),
+            traits: traits(viewer, topic),
         });
     }
 
@@ -182,6 +200,7 @@ pub(super) async fn describe(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
         may_delete_records: is_writable && may(Operation::Delete),
         may_delete: may_delete
             && (is_writable || is_table(&topic.configs) || machine_of(&topic.configs).is_some()),
+        traits: traits(viewer, &topic),
     }))
 }
 
@@ -238,6 +257,18 @@ pub(super) async fn delete(Action(viewer, query): Action) -> Done {
         })
         .await
         .map(done)
+}
+
+fn traits(viewer: &Viewer, topic: &TopicImage) -> TopicTraits {
+    let sees_configs = viewer.may(Operation::DescribeConfigs, Resource::topic(&topic.name));
+
+    TopicTraits {
+        tiered: sees_configs && is_tiered(&topic.configs),
+        table: is_table(&topic.configs),
+        link: topic.linked_by().map(str::to_owned),
+        restoring: topic.running_restore().is_some(),
+        read_only: Writable::of(topic).err().map(|reason| reason.to_string()),
+    }
 }
 
 fn config(viewer: &Viewer, topic: &TopicImage, name: &str) -> Option<String> {

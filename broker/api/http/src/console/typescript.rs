@@ -75,6 +75,7 @@ fn the_pages_have_the_current_types() {
     types.add::<inspection::BrokerConfig>();
     types.add::<inspection::BrokerHistory>();
     types.add::<inspection::ClusterOverview>();
+    types.add::<inspection::GroupHistory>();
     types.add::<inspection::ReplicaLogState>();
     types.add::<crate::schemas::CompatibilityVerdict>();
     types.add::<crate::schemas::SchemaRegistration>();
@@ -87,10 +88,12 @@ fn the_pages_have_the_current_types() {
         super::changes::declare,
         super::encoding::declare,
         super::groups::declare,
+        super::link_actions::declare,
         super::links::declare,
         super::messages::declare,
         super::offsets::declare,
         super::records::declare,
+        super::restores::declare,
         super::sessions::declare,
         super::shares::declare,
         super::tables::declare,

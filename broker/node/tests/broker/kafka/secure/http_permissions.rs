@@ -26,6 +26,8 @@ ConsoleTopicConfigs GET /console/api/topic-configs?name=t describe-configs topic
 ConsoleBrokerConfigs GET /console/api/broker-configs describe-configs cluster
 ConsoleGroups GET /console/api/groups describe group:g | describe cluster
 ConsoleGroup GET /console/api/group?name=g describe group:g
+ConsoleGroupHistory GET /console/api/group-history?name=g describe group:g
+ConsoleLaggingGroups GET /console/api/lagging-groups describe cluster
 ConsoleSubjects GET /console/api/subjects describe topic:t
 ConsoleSubject GET /console/api/subject?name=t-value describe topic:t
 ConsoleSchema GET /console/api/schema?number=1 describe topic:t
@@ -84,8 +86,16 @@ ConsoleKey GET /console/api/key?name=t read topic:t
 ConsoleChangeKey PUT /console/api/key?name=table read topic:table, write topic:table
 ConsoleLinks GET /console/api/links describe cluster
 ConsoleLink GET /console/api/link?name=missing describe cluster
+ConsolePauseLink PUT /console/api/link-pause?name=missing alter cluster
+ConsoleResumeLink DELETE /console/api/link-pause?name=missing alter cluster
+ConsoleVerifyLink PUT /console/api/link-comparison?name=missing alter cluster
+ConsolePromoteLink PUT /console/api/link-promotion?name=missing alter cluster
 ConsoleBackups GET /console/api/backups describe cluster
 ConsoleBackup GET /console/api/backup?name=missing describe cluster
+ConsoleBackupStatus GET /console/api/backup-status describe cluster
+ConsoleCreateBackup PUT /console/api/backup alter cluster
+ConsoleRestore GET /console/api/restore?name=missing describe cluster
+ConsoleRestoreTopic PUT /console/api/restore?name=missing alter cluster
 ConsoleUploads GET /console/api/uploads describe cluster
 ConsoleTables GET /console/api/tables describe topic:table
 ConsoleKeys GET /console/api/keys?name=table read topic:table
