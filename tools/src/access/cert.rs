@@ -69,7 +69,7 @@ pub fn run(common: &GlobalOptions, CertCommand::Dev(args): CertCommand) -> anyho
         "wrote {out}/ca.pem (the CA certificate). Also wrote a certificate (.pem) and a key (.key) for each \
          broker of cluster `{cluster}` (node-1 to node-{nodes}) and for each client ({}). They are \
          valid for {days} days\n\nTry:\n  \
-         raftlined --dev --cluster {cluster} --tls-ca {out}/ca.pem --tls-cert {out}/node-1.pem --tls-key {out}/node-1.key \\\n    \
+         raftline broker --dev --cluster {cluster} --tls-ca {out}/ca.pem --tls-cert {out}/node-1.pem --tls-key {out}/node-1.key \\\n    \
          --grpc sasl+tls://127.0.0.1:9192 --kafka sasl+tls://127.0.0.1:9092 --http sasl+tls://127.0.0.1:9292 \\\n    \
          --acls enforce --super-users User:CN={first}\n  \
          raftline --ca-cert {out}/ca.pem --client-cert {out}/{first}.pem user create alice\n",

@@ -14,7 +14,7 @@ pub struct BrokerArgs {
     /// Exit when stdin closes, so that brokers do not outlive `dev` or `demo`.
     #[arg(long, hide = true)]
     exit_with_stdin: bool,
-    /// Options of `raftlined`: see `raftline broker --help`.
+    /// The broker's options: see `raftline broker --help`.
     #[arg(
         trailing_var_arg = true,
         allow_hyphen_values = true,

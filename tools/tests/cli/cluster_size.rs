@@ -55,7 +55,7 @@ fn add_drain_and_replication_changes_move_replicas() {
 
     let stuck = first.refused(&["cluster", "drain", "1"], b"");
     assert!(
-        stuck.contains("t/0") && stuck.contains("raftlined --join"),
+        stuck.contains("t/0") && stuck.contains("raftline broker --join"),
         "{stuck}"
     );
 

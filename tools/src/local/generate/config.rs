@@ -5,8 +5,8 @@ use raftline_broker::config::{Arity, KEYS, Key};
 /// Returns a sample configuration file. A line `#key = value` is a setting to uncomment, and a line that starts with `#
 /// ` explains it.
 pub(super) fn sample() -> String {
-    let head = "# Configuration of raftlined. Flags and RAFTLINE_* variables override this file.\n# \
-        node-id, cluster and data-dir are required. Validate the file with `raftlined --config FILE \
+    let head = "# Configuration of a Raftline broker. Flags and RAFTLINE_* variables override this file.\n# \
+        node-id, cluster and data-dir are required. Validate the file with `raftline broker --config FILE \
         --check`.\n# Values are the defaults, or placeholders in capitals.\n";
     let entries = KEYS
         .iter()
@@ -30,8 +30,8 @@ pub(super) fn reference() -> String {
         or as a key in the file given by `--config` or `RAFTLINE_CONFIG`. The file is TOML, or JSON if its name ends in `.json`.\n\
         A repeated option is a list in the file, and comma-separated in a variable. Options are read at startup. See also [topic configs](topic-configs.md).\n\n\
         - `raftline generate config` prints a sample file.\n\
-        - `raftlined --check` validates the options and certificates without opening any port or the data directory.\n\
-        - `raftlined --print-config`, or `--print-config=json`, shows each value and its source.\n";
+        - `raftline broker --check` validates the options and certificates without opening any port or the data directory.\n\
+        - `raftline broker --print-config`, or `--print-config=json`, shows each value and its source.\n";
 
     let mut page = head.to_owned();
     for (title, _) in SUBJECTS {

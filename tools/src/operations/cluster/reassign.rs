@@ -203,7 +203,7 @@ async fn prepare_drain(
         plan.stuck.is_empty(),
         Code::NotEnoughBrokers,
         "broker {node} cannot be drained, because no other reachable, uncordoned broker can take its \
-         replicas of {}. Nothing was moved. Add a broker (raftlined --join), free disk space, or lower the replication \
+         replicas of {}. Nothing was moved. Add a broker (raftline broker --join), free disk space, or lower the replication \
          factor (raftline topic alter TOPIC --replication N)",
         abbreviate(&plan.stuck)
     );

@@ -169,7 +169,7 @@ fn start_lines(restore: &Restore, to: &Path, flags: impl Fn(u32) -> String) -> V
     lines.extend(restore.nodes.iter().map(|(node, shards)| {
         let directory = Restore::data_dir(to, *node);
         format!(
-            "  raftlined --node-id {node} --cluster {name} {} --data-dir {} {peers}",
+            "  raftline broker --node-id {node} --cluster {name} {} --data-dir {} {peers}",
             flags(*shards),
             directory.display()
         )
@@ -188,7 +188,7 @@ fn start_lines(restore: &Restore, to: &Path, flags: impl Fn(u32) -> String) -> V
 
     if restore.has_access_records() {
         lines.push(
-            "Add the old cluster's TLS, authentication and ACL flags to the `raftlined` commands \
+            "Add the old cluster's TLS, authentication and ACL flags to the `raftline broker` commands \
              above. Users, ACLs and quotas come from the backup, so anything revoked since then is \
              valid again"
                 .to_owned(),

@@ -81,7 +81,7 @@ impl Deployment {
     pub fn start_restored(&mut self, printed: &str) {
         for flags in printed
             .lines()
-            .filter_map(|line| line.strip_prefix("  raftlined "))
+            .filter_map(|line| line.strip_prefix("  raftline broker "))
         {
             let node = flags.split(' ').nth(1).unwrap().parse().unwrap();
             let mut flags = flags.to_owned();

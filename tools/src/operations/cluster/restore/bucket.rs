@@ -153,7 +153,7 @@ impl BucketArgs {
         require!(
             nodes.len() <= VOTERS_MAX,
             Code::InvalidArgument,
-            "a cluster starts with at most {VOTERS_MAX} brokers. Add the others afterwards with `raftlined --join`"
+            "a cluster starts with at most {VOTERS_MAX} brokers. Add the others afterwards with `raftline broker --join`"
         );
         Ok(nodes)
     }
