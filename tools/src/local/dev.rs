@@ -21,7 +21,7 @@ pub struct DevArgs {
     /// Number of brokers.
     #[arg(long, value_name = "COUNT", default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=9))]
     nodes: u32,
-    /// Directory in which to keep data and logs between runs [default: a temporary directory].
+    /// Directory in which to keep data, logs and the bucket between runs [default: a temporary directory].
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
     /// Kafka port of the first broker, or 0 to pick free ports. gRPC uses this port + 100, HTTP + 200, etcd's API + 300
@@ -56,7 +56,12 @@ pub async fn run(common: &GlobalOptions, args: DevArgs) -> anyhow::Result<()> {
         .map(str::to_owned);
         (grpc.clone(), [&own[..], &args.flags].concat())
     });
-    let mut processes = Processes::start_at("dev", args.data_dir.clone(), nodes.collect())?;
+    let mut processes = Processes::start_at(
+        "dev",
+        args.data_dir.clone(),
+        shared_bucket(&args),
+        nodes.collect(),
+    )?;
     let serving = async {
         processes.client().await?;
         print_banner(common, &args, &mut processes, &addresses)?;
@@ -68,6 +73,19 @@ pub async fn run(common: &GlobalOptions, args: DevArgs) -> anyhow::Result<()> {
         () = stops.received() => Ok(()),
         _ = hangup.recv() => Ok(()),
     }
+}
+
+/// Returns the folder that the brokers share as their bucket. `--dev` gives a bucket only to a single broker.
+fn shared_bucket(args: &DevArgs) -> Option<&'static str> {
+    let is_choice = |flag: &String| matches!(flag.split('=').next(), Some("--bucket" | "--config"));
+    let may_have_own = args.flags.iter().any(is_choice)
+        || std::env::var_os("RAFTLINE_BUCKET").is_some()
+        || std::env::var_os("RAFTLINE_CONFIG").is_some();
+
+    if args.nodes == 1 || may_have_own {
+        return None;
+    }
+    Some("bucket")
 }
 
 fn listeners(port: u32, index: u32) -> anyhow::Result<Listeners> {
@@ -180,3 +198,28 @@ async fn supervise(
 }
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_shared_bucket_yields_to_the_users_choice() {
+        for (nodes, flag, expected) in [
+            (3, "--bucket-memory-bytes=1GiB", Some("bucket")),
+            (3, "--bucket=none", None),
+            (3, "--bucket", None),
+            (3, "--config=broker.toml", None),
+            (1, "--backup-all-topics", None),
+        ] {
+            let args = DevArgs {
+                nodes,
+                data_dir: None,
+                port: 0,
+                restart_after: 0,
+                flags: vec![flag.to_owned()],
+            };
+            assert_eq!(shared_bucket(&args), expected, "{flag}");
+        }
+    }
+}

@@ -58,20 +58,26 @@ impl Processes {
         let http = free_http();
         let mut flags = vec![Vec::new(); addresses.len()];
         flags[0].extend(http.as_ref().map(|_| format!("--http={HTTP}")));
-        let mut processes =
-            Self::start_at("demo", None, addresses.into_iter().zip(flags).collect())?;
+        let mut processes = Self::start_at(
+            "demo",
+            None,
+            None,
+            addresses.into_iter().zip(flags).collect(),
+        )?;
         processes.http = http;
         Ok(processes)
     }
 
     /// Starts one broker per gRPC address, each with its own extra flags. If `kept` is given, the brokers store their
-    /// data there, and that directory is not removed afterwards.
+    /// data there, and that directory is not removed afterwards. `bucket` names a folder in the same directory, which
+    /// the brokers share as their bucket.
     ///
     /// # Errors
     /// As [`Processes::start`].
     pub fn start_at(
         name: &str,
         kept: Option<PathBuf>,
+        bucket: Option<&str>,
         nodes: Vec<(String, Vec<String>)>,
     ) -> anyhow::Result<Self> {
         kill_on_panic();
@@ -97,7 +103,14 @@ impl Processes {
             }
         };
 
-        let (addresses, flags) = nodes.into_iter().unzip();
+        let (addresses, mut flags): (Vec<String>, Vec<Vec<String>>) = nodes.into_iter().unzip();
+        if let Some(bucket) = bucket {
+            let root = std::path::absolute(path.join(bucket))?;
+            for own in &mut flags {
+                own.push(format!("--bucket=file://{}", root.display()));
+            }
+        }
+
         let mut processes = Self {
             folder,
             path,

@@ -253,6 +253,24 @@ fn a_group_with_a_pattern_follows_new_and_deleted_topics() {
 }
 
 #[test]
+fn the_dev_cluster_has_a_bucket() {
+    let dev = Background::start("dev --port 0 -o json");
+    let ready: Value = dev.until("ready").parse().unwrap();
+    let brokers = ready["brokers"].as_str().unwrap();
+
+    raftline_wait::eventually("a backup", || {
+        let output = cli_command()
+            .args(["backup", "create", "--brokers", brokers])
+            .output()
+            .unwrap();
+        output.status.success().then_some(()).ok_or(output)
+    });
+
+    let folder = Path::new(ready["folder"].as_str().unwrap());
+    assert!(folder.join("bucket").is_dir());
+}
+
+#[test]
 fn brokers_exit_when_dev_is_killed() {
     let folder = tempfile::tempdir().unwrap();
     let mut dev = Background::start(&format!(
