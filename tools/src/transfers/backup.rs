@@ -6,11 +6,12 @@ mod settings;
 use crate::support::clock;
 use crate::support::failure::verdict;
 use crate::support::global_options::GlobalOptions;
-use crate::support::output::table;
+use crate::support::output::{OutputFormat, count, table};
 use crate::support::progress::Progress;
 use crate::support::time::format_time;
 use anyhow::Context as _;
 use clap::Subcommand;
+use clap::error::ErrorKind;
 use raftline_client::BackupCalls;
 use raftline_proto::backup_api as pb;
 use serde_json::json;
@@ -34,6 +35,13 @@ pub enum BackupCommand {
     },
     /// Show or change which topics are backed up, how often, and for how long.
     Configure(settings::ConfigureArgs),
+    /// Name the commands that restore a backup.
+    #[command(hide = true, disable_help_flag = true)]
+    Restore {
+        /// Ignored.
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+        words: Vec<String>,
+    },
 }
 
 /// Runs a backup subcommand. `--timeout` applies to each request.
@@ -41,11 +49,16 @@ pub enum BackupCommand {
 /// # Errors
 /// The brokers have no bucket, the bucket fails, or the backup does not exist.
 pub async fn run(common: &GlobalOptions, command: BackupCommand) -> anyhow::Result<ExitCode> {
+    if matches!(command, BackupCommand::Restore { .. }) {
+        clap::Error::raw(ErrorKind::InvalidSubcommand, RESTORE_ADVICE).exit();
+    }
+
     let calls = &common.client().await?.admin().backup_calls();
 
     match command {
         BackupCommand::Create => create(common, calls).await,
         BackupCommand::Configure(args) => settings::run(common, calls, &args).await,
+        BackupCommand::Restore { .. } => unreachable!("it exits before it connects"),
         BackupCommand::List => list(common, calls).await,
         BackupCommand::Describe { id, partitions } => {
             let request = pb::DescribeBackupRequest {
@@ -105,7 +118,7 @@ async fn list(common: &GlobalOptions, calls: &BackupCalls) -> anyhow::Result<Exi
         .backups;
 
     let mut rows = Vec::new();
-    for backup in &backups {
+    for (position, backup) in backups.iter().enumerate() {
         let time = format_time(backup.time_ms);
         let consistent = match (backup.consistent, backup.damaged) {
             (true, _) => "yes",
@@ -113,18 +126,56 @@ async fn list(common: &GlobalOptions, calls: &BackupCalls) -> anyhow::Result<Exi
             (false, false) => "no",
         };
 
-        rows.push(vec![backup.id.clone(), time, consistent.to_owned()]);
+        let is_recent = backups.len() - position <= SIZED_BACKUPS_MAX;
+        let [topics, offsets] = if is_recent && common.output == OutputFormat::Text {
+            size_cells(calls, &backup.id).await
+        } else {
+            unknown_size()
+        };
+
+        rows.push(vec![
+            backup.id.clone(),
+            time,
+            topics,
+            offsets,
+            consistent.to_owned(),
+        ]);
     }
 
     let text = match backups.last() {
         None => "There are no backups yet. Take one with `raftline backup create`.\n".to_owned(),
         Some(last) => {
-            table(&["ID", "TIME", "CONSISTENT"], &rows) + &caveats_of(calls, &last.id).await
+            table(&["ID", "TIME", ">TOPICS", ">OFFSETS", "CONSISTENT"], &rows)
+                + &caveats_of(calls, &last.id).await
         }
     };
     common.print(&text, &json!(backups))?;
 
     Ok(ExitCode::SUCCESS)
+}
+
+/// Formats the numbers of a backup's topics and offsets. An unreadable backup gets dashes.
+async fn size_cells(calls: &BackupCalls, id: &str) -> [String; 2] {
+    let request = pb::DescribeBackupRequest {
+        id: id.to_owned(),
+        with_partitions: false,
+    };
+    let Ok(backup) = fetch(calls, &request).await else {
+        return unknown_size();
+    };
+
+    let mut topics = 0;
+    let mut offsets = 0_u64;
+    for topic in description::included(&backup) {
+        topics += 1;
+        offsets = offsets.saturating_add(topic.offset_count);
+    }
+
+    [count(topics), count(offsets)]
+}
+
+fn unknown_size() -> [String; 2] {
+    ["-".to_owned(), "-".to_owned()]
 }
 
 /// Describes what a backup lacks. An unreadable backup must not prevent the listing of the others.
@@ -150,3 +201,10 @@ async fn fetch(
         .backup
         .context("internal error: the broker's reply has no backup")
 }
+
+/// The number of newest backups whose size is listed. Each costs a read from the bucket, which may hold hundreds.
+const SIZED_BACKUPS_MAX: usize = 10;
+
+const RESTORE_ADVICE: &str = "`raftline backup` has no subcommand `restore`\n\n  \
+    To restore one topic, run `raftline topic restore TOPIC`.\n  \
+    To restore a whole cluster, run `raftline cluster restore --from-bucket URL`.\n";

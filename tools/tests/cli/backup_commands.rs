@@ -1,6 +1,6 @@
 //! The output and exit codes of `raftline backup` and `raftline bucket`, with a directory as the bucket.
 
-use crate::common::{Broker, files_below};
+use crate::common::{Broker, cli_command, files_below};
 use raftline_wait::eventually;
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -58,6 +58,38 @@ fn a_backup_names_its_contents_and_omissions() {
 
     broker.failure(&words("backup describe nosuch"), b"", "not_found");
     broker.failure(&words("bucket status --topic nosuch"), b"", "not_found");
+}
+
+#[test]
+fn the_list_counts_a_backups_topics_and_offsets() {
+    let (_bucket, broker) = start();
+    let backup = run(&broker, "backup create");
+    let topics = backup["topics"].as_array().unwrap();
+    let offsets: u64 = topics
+        .iter()
+        .map(|topic| topic["offset_count"].as_u64().unwrap())
+        .sum();
+    assert!(offsets >= 3, "{backup}");
+
+    let text = broker.text(&words("backup list"), b"");
+    let row = text
+        .lines()
+        .map(|line| line.split_whitespace().collect::<Vec<_>>())
+        .find(|cells| cells.first().copied() == backup["id"].as_str())
+        .unwrap();
+    assert_eq!(row[2..4].join(" "), format!("{} {offsets}", topics.len()));
+}
+
+#[test]
+fn backup_restore_names_the_commands_that_restore() {
+    for line in ["backup restore", "backup restore 1-2 --topic orders"] {
+        let output = cli_command().args(words(line)).output().unwrap();
+        let message = String::from_utf8_lossy(&output.stderr);
+
+        assert_eq!(output.status.code(), Some(2), "{message}");
+        assert!(message.contains("raftline topic restore"), "{message}");
+        assert!(message.contains("raftline cluster restore"), "{message}");
+    }
 }
 
 #[test]

@@ -98,7 +98,7 @@ fn contents(backup: &BackupDescription) -> String {
     text
 }
 
-fn included(backup: &BackupDescription) -> impl Iterator<Item = &BackupTopic> {
+pub(super) fn included(backup: &BackupDescription) -> impl Iterator<Item = &BackupTopic> {
     backup
         .topics
         .iter()
