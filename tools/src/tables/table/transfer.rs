@@ -13,21 +13,23 @@ mod redis_source;
 mod redis_target;
 mod redis_values;
 mod region_source;
+mod source_address;
 mod source_login;
 
 use crate::support::failure::{Code, failure, require};
 use crate::support::global_options::GlobalOptions;
-use crate::support::output;
+use crate::support::output::{self, OutputFormat};
 use anyhow::Context as _;
 use clap::{ArgGroup, Args};
 use file::FrameReader;
 use progress::Progress;
 use raftline_client::{Client, NewTable, TableError, TableExport, TableKind};
 use raftline_proto::table_file::Contents;
-use serde_json::json;
+use serde_json::{Value, json};
+use source_address::SourceAddress;
 use source_login::SourceLogin;
 use std::fs::File;
-use std::io::Write as _;
+use std::io::{self, IsTerminal as _, Seek as _, Write as _};
 use std::path::{self, PathBuf};
 use tempfile::NamedTempFile;
 
@@ -36,7 +38,7 @@ use tempfile::NamedTempFile;
 pub struct ExportArgs {
     /// Table name.
     table: String,
-    /// The file to write. An existing file is replaced once the export is complete.
+    /// The file to write, or - for standard output. An existing file is replaced once the export is complete.
     file: PathBuf,
 }
 
@@ -49,14 +51,14 @@ pub struct ExportArgs {
 pub struct ImportArgs {
     /// Table name. A missing table is created with the default settings.
     table: String,
-    /// A file from `raftline table export`, or from `etcdctl snapshot save` against Raftline.
+    /// A file from `raftline table export`, or from `etcdctl snapshot save` against Raftline, or - for standard input.
     file: Option<PathBuf>,
-    /// Copy a running Redis or Valkey. For a Redis Cluster, name any of its nodes.
-    #[arg(long, value_name = "HOST:PORT", value_parser = source_login::parse_address)]
-    from_redis: Option<String>,
-    /// Copy a running etcd.
-    #[arg(long, value_name = "HOST:PORT", value_parser = source_login::parse_address)]
-    from_etcd: Option<String>,
+    /// Copy a running Redis or Valkey. For a Redis Cluster, name any of its nodes. A redis:// or rediss:// URL works too.
+    #[arg(long, value_name = "HOST:PORT", value_parser = SourceAddress::of_redis)]
+    from_redis: Option<SourceAddress>,
+    /// Copy a running etcd. An http:// or https:// URL works too.
+    #[arg(long, value_name = "HOST:PORT", value_parser = SourceAddress::of_etcd)]
+    from_etcd: Option<SourceAddress>,
     /// Delete all keys of the table first. Without this option, the table must be empty.
     #[arg(long)]
     replace: bool,
@@ -80,6 +82,10 @@ struct Inventory {
 }
 
 pub(super) async fn export(common: &GlobalOptions, args: &ExportArgs) -> anyhow::Result<()> {
+    if args.file.as_os_str() == STANDARD_STREAM {
+        return Box::pin(export_to_stdout(common, &args.table)).await;
+    }
+
     let target = path::absolute(&args.file)?;
     let folder = target.parent().unwrap_or(&target);
     let unwritable = || format!("cannot write {}", args.file.display());
@@ -93,28 +99,15 @@ pub(super) async fn export(common: &GlobalOptions, args: &ExportArgs) -> anyhow:
     let client = common.client().await?;
     let partial = NamedTempFile::with_suffix_in(".partial", folder).with_context(unwritable)?;
     let file = partial.as_file();
-    let table = client.table(&args.table);
-    match table.status().await {
-        Ok(_) => download(Box::pin(table.export()).await?, file).await?,
-        Err(TableError::NotATable { .. }) => {
-            Box::pin(region_source::save(
-                &client,
-                &args.table,
-                common.timeout(),
-                file,
-            ))
-            .await?
-        }
-        Err(error) => return Err(error.into()),
-    }
+    let inventory = Box::pin(save(common, &client, &args.table, file)).await?;
 
-    let inventory = check(file)?;
     file.sync_all().with_context(unwritable)?;
     let file = partial.persist(&target).with_context(unwritable)?;
     File::open(folder)?.sync_all()?;
 
     let text = format!("Exported table {} to {}", args.table, args.file.display());
-    report(common, &args.table, &text, &inventory, &file)
+    let (text, document) = report(&args.table, &text, &inventory, &file)?;
+    common.print(&text, &document)
 }
 
 pub(super) async fn import(common: &GlobalOptions, args: &ImportArgs) -> anyhow::Result<()> {
@@ -154,7 +147,8 @@ pub(super) async fn import(common: &GlobalOptions, args: &ImportArgs) -> anyhow:
     }
 
     let text = format!("Imported table {}", args.table);
-    report(common, &args.table, &text, &inventory, &file)
+    let (text, document) = report(&args.table, &text, &inventory, &file)?;
+    common.print(&text, &document)
 }
 
 impl ImportArgs {
@@ -183,6 +177,50 @@ impl Inventory {
     }
 }
 
+/// Writes nothing until the export is complete and checked. The totals go to stderr.
+async fn export_to_stdout(common: &GlobalOptions, table: &str) -> anyhow::Result<()> {
+    require!(
+        !io::stdout().is_terminal(),
+        Code::InvalidArgument,
+        "nothing was exported, because an export is binary and standard output is a terminal. Redirect it, or \
+         name a file"
+    );
+
+    let client = common.client().await?;
+    let mut file = temporary_file()?;
+    let inventory = Box::pin(save(common, &client, table, &file)).await?;
+
+    file.rewind()?;
+    io::copy(&mut file, &mut io::stdout())?;
+    io::stdout().flush()?;
+
+    let (text, document) = report(table, &format!("Exported table {table}"), &inventory, &file)?;
+    match common.output {
+        OutputFormat::Text => output::note(text.trim_end()),
+        OutputFormat::Json => output::note(&document.to_string()),
+    }
+    Ok(())
+}
+
+/// Copies a table to a file, and checks that file.
+async fn save(
+    common: &GlobalOptions,
+    client: &Client,
+    name: &str,
+    file: &File,
+) -> anyhow::Result<Inventory> {
+    let table = client.table(name);
+    match table.status().await {
+        Ok(_) => download(Box::pin(table.export()).await?, file).await?,
+        Err(TableError::NotATable { .. }) => {
+            Box::pin(region_source::save(client, name, common.timeout(), file)).await?
+        }
+        Err(error) => return Err(error.into()),
+    }
+
+    check(file)
+}
+
 async fn download(mut export: TableExport, mut file: &File) -> anyhow::Result<()> {
     let mut progress = Progress::new("Copying", None);
     while let Some(part) = export.next_part().await? {
@@ -192,22 +230,35 @@ async fn download(mut export: TableExport, mut file: &File) -> anyhow::Result<()
     Ok(())
 }
 
-/// Opens the file to import, or copies a running server to a temporary one.
+/// Opens the file to import, or copies standard input or a running server to a temporary one.
 async fn open_source(common: &GlobalOptions, args: &ImportArgs) -> anyhow::Result<File> {
-    if let Some(path) = &args.file {
+    if let Some(path) = &args.file
+        && path.as_os_str() != STANDARD_STREAM
+    {
         return File::open(path).with_context(|| format!("cannot read {}", path.display()));
     }
 
-    let file = tempfile::tempfile().context("cannot create a temporary file. Set TMPDIR")?;
-    if let Some(address) = &args.from_redis {
-        let saved = redis_source::save(address, &args.login, common.timeout(), &file).await;
+    let mut file = temporary_file()?;
+    if let Some(source) = &args.from_redis {
+        let address = &source.address;
+        let login = args.login.for_source(source);
+        let saved = redis_source::save(address, &login, common.timeout(), &file).await;
         saved.with_context(|| format!("cannot copy the Redis at {address}"))?;
-    } else if let Some(address) = &args.from_etcd {
-        let saved = etcd_source::save(address, &args.login, common.timeout(), &file).await;
+    } else if let Some(source) = &args.from_etcd {
+        let address = &source.address;
+        let login = args.login.for_source(source);
+        let saved = etcd_source::save(address, &login, common.timeout(), &file).await;
         saved.with_context(|| format!("cannot copy the etcd at {address}"))?;
+    } else {
+        io::copy(&mut io::stdin(), &mut file)
+            .context("cannot copy standard input to a temporary file")?;
     }
 
     Ok(file)
+}
+
+fn temporary_file() -> anyhow::Result<File> {
+    tempfile::tempfile().context("cannot create a temporary file. Set TMPDIR")
 }
 
 fn check(file: &File) -> anyhow::Result<Inventory> {
@@ -239,13 +290,13 @@ async fn create_if_missing(client: &Client, name: &str, kind: TableKind) -> anyh
     }
 }
 
+/// Describes a finished transfer, as text and as JSON.
 fn report(
-    common: &GlobalOptions,
     table: &str,
     outcome: &str,
     inventory: &Inventory,
     file: &File,
-) -> anyhow::Result<()> {
+) -> anyhow::Result<(String, Value)> {
     let bytes = file.metadata()?.len();
     let mut text = format!(
         "{outcome}\nkeys      {}\nsize      {}\n",
@@ -268,7 +319,10 @@ fn report(
         document["revision"] = json!(revision);
     }
 
-    common.print(&text, &document)
+    Ok((text, document))
 }
+
+/// The file name that stands for standard input or output.
+const STANDARD_STREAM: &str = "-";
 
 const UNCHANGED: &str = "nothing was imported";

@@ -59,6 +59,19 @@ async fn an_etcd_copy_keeps_its_revisions() {
 }
 
 #[tokio::test]
+async fn a_dash_stands_for_standard_output_and_input() {
+    let (broker, client, table) = super::start().await;
+    table.put("key", "value").await.unwrap();
+
+    let exported = broker.ok(&words("table export kv -"), b"");
+    assert!(exported.starts_with(b"RAFTLINE TABLE"));
+
+    let imported = broker.json(&words("table import copy -"), &exported);
+    assert_eq!(imported["size_bytes"], exported.len());
+    assert!(client.table("copy").get("key").await.unwrap() == table.get("key").await.unwrap());
+}
+
+#[tokio::test]
 async fn a_bad_file_changes_nothing() {
     let (broker, _, table) = super::start().await;
     let revision = table.put("key", "v".repeat(200)).await.unwrap();

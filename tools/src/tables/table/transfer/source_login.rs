@@ -1,13 +1,14 @@
 //! The options for connecting to the Redis or etcd that an import copies.
 
-use anyhow::{Context as _, ensure};
+use super::source_address::SourceAddress;
+use anyhow::Context as _;
 use clap::Args;
 use raftline_security::rustls::ClientConfig;
 use raftline_security::tls;
 use std::path::PathBuf;
 
 /// The credentials for the source. Those for the brokers are never sent there.
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Args)]
 pub(super) struct SourceLogin {
     /// Log in to the source as this user [default: `default` for Redis, `root` for etcd].
     #[arg(long, value_name = "NAME", requires = "source_password_file")]
@@ -35,6 +36,14 @@ pub(super) struct SourceLogin {
 }
 
 impl SourceLogin {
+    /// Returns these options, with TLS if the source's URL asks for it.
+    pub(super) fn for_source(&self, source: &SourceAddress) -> Self {
+        Self {
+            source_tls: self.source_tls || source.has_tls,
+            ..self.clone()
+        }
+    }
+
     pub(super) fn password(&self) -> anyhow::Result<Option<String>> {
         let Some(path) = &self.source_password_file else {
             return Ok(None);
@@ -57,15 +66,4 @@ impl SourceLogin {
 
         Ok(Some(tls::client_config(authorities, own)?))
     }
-}
-
-pub(super) fn parse_address(text: &str) -> anyhow::Result<String> {
-    let has_port = text
-        .rsplit_once(':')
-        .is_some_and(|(_, port)| port.parse::<u16>().is_ok());
-    ensure!(
-        has_port && !text.contains(['/', '@', ',']),
-        "expected one HOST:PORT. For TLS and passwords, use --source-tls and --source-password-file"
-    );
-    Ok(text.to_owned())
 }
