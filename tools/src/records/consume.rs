@@ -74,6 +74,9 @@ pub struct ConsumeArgs {
     /// With --schema: skip records that cannot be decoded, and report them on stderr.
     #[arg(long, requires = "schema")]
     skip_unreadable: bool,
+    /// With --schema: print Avro dates and times as text, such as 2026-11-22T08:30:00Z. --search still sees their numbers.
+    #[arg(long, requires = "schema")]
+    readable_times: bool,
     /// Print only records that meet this condition, such as 'value.status == "REFUNDED" && value.total > 100'. It may
     /// use key, value, headers, topic, partition, offset and timestamp. --group commits the other records too.
     #[arg(long, value_name = "CONDITION", value_parser = Filter::parse)]

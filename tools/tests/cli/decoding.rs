@@ -42,6 +42,22 @@ fn decoded(broker: &Broker, topic: &str) -> Vec<Value> {
 }
 
 #[test]
+fn avro_times_are_text_only_on_request() {
+    let broker = Broker::start();
+    create(&broker, "p.avsc", AVRO);
+    let line = r#"{"at":"2026-11-22T08:30:00Z","id":1,"note":null,"paid":null}"#;
+    run(&broker, "produce p.avsc --schema p.avsc", line);
+
+    let [printed, _] = run(
+        &broker,
+        "consume p.avsc --until-end --schema --readable-times",
+        "",
+    );
+    assert_eq!(printed.trim_end(), line);
+    assert_eq!(decoded(&broker, "p.avsc")[0]["at"], 1_795_336_200_000_i64);
+}
+
+#[test]
 fn a_database_export_is_read_with_every_kind_of_schema() {
     let broker = Broker::start();
     let export = "id,at,paid,note\n1,2026-11-22 08:30:00+00,t,\\N\n2,NULL,f,t\n";

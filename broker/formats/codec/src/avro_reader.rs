@@ -1,6 +1,7 @@
 //! Converts Avro data to JSON text in one pass. Bytes become a string with one character per byte, and a decimal becomes
-//! a number in quotes. Dates and times stay numbers. A union's value names its branch only if the writer would otherwise
-//! choose another one. A value that is invalid for its type is shown as it is stored, so that it hides no other field.
+//! a number in quotes. Dates and times stay numbers, unless the [`Style`] asks for text. A union's value names its branch
+//! only if the writer would otherwise choose another one. A value that is invalid for its type is shown as it is stored,
+//! so that it hides no other field.
 
 use crate::avro_writer::{BranchCheck, branch_name};
 use crate::decimal;
@@ -14,12 +15,14 @@ use raftline_schemas::avro::graph::{AvroGraph, Type, TypeId};
 
 pub(crate) const DURATION_FIELDS: [&str; 3] = ["months", "days", "milliseconds"];
 
-/// How to write a `duration` or a `big-decimal`.
+/// How to write a `duration`, a `big-decimal`, a date or a time.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Style {
     Readable,
     /// The encoded bytes as a list of numbers, which scripts expect from `consume --schema`.
     ByteLists,
+    /// Like `Readable`, with dates and times as ISO 8601 text.
+    TimeTexts,
 }
 
 struct Reader<'a> {
@@ -185,12 +188,19 @@ impl<'a> Reader<'a> {
     }
 
     fn integer(&mut self, logical: Option<LogicalType>) -> anyhow::Result<()> {
+        let number = self.number()?;
+
         if let Some(kind) = logical.and_then(TimeType::of_avro) {
+            if self.style == Style::TimeTexts
+                && let Some(text) = kind.text(number)
+            {
+                return self.output.json(text);
+            }
+
             self.marks
                 .push(self.output.bytes.len(), Mark::Count(kind))?;
         }
 
-        let number = self.number()?;
         self.output.json(number)
     }
 

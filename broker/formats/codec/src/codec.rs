@@ -184,10 +184,20 @@ impl Codec {
     /// # Errors
     /// The data does not match the schema, or exceeds a limit.
     pub fn decode(&self, data: &[u8]) -> Result<Vec<u8>, CodecError> {
+        self.decode_in(data, Style::ByteLists)
+    }
+
+    /// Decodes like [`Self::decode`], but writes Avro's dates and times as ISO 8601 text.
+    ///
+    /// # Errors
+    /// The same as [`Self::decode`].
+    pub fn decode_with_readable_times(&self, data: &[u8]) -> Result<Vec<u8>, CodecError> {
+        self.decode_in(data, Style::TimeTexts)
+    }
+
+    fn decode_in(&self, data: &[u8], style: Style) -> Result<Vec<u8>, CodecError> {
         let text = match &self.kind {
-            Kind::Avro(schema) => {
-                avro_reader::read(schema, data, Style::ByteLists).map(|(text, _)| text)
-            }
+            Kind::Avro(schema) => avro_reader::read(schema, data, style).map(|(text, _)| text),
             Kind::Json(_) => Ok(data.to_vec()),
             Kind::Protobuf(file, _) => Message::new(file, data)
                 .and_then(|it| it.text())

@@ -121,6 +121,28 @@ impl TimeType {
         Ok(number)
     }
 
+    /// Formats a stored number as ISO 8601 text. Returns `None` outside the years 0 to 9999, or outside a day.
+    pub(crate) fn text(self, count: i64) -> Option<String> {
+        let nanos = i128::from(count) * self.unit_nanos();
+        let seconds = i64::try_from(nanos / 1_000_000_000).ok()?;
+        let fraction = i32::try_from(nanos % 1_000_000_000).ok()?;
+
+        let time = EPOCH
+            .checked_add(SignedDuration::new(seconds, fraction))
+            .ok()?;
+        if time.year() < 0 {
+            return None;
+        }
+
+        match self {
+            Self::Date => Some(time.date().to_string()),
+            Self::TimeOfDay(_) if time.date() == EPOCH.date() => Some(time.time().to_string()),
+            Self::TimeOfDay(_) => None,
+            Self::Timestamp(_) => Some(format!("{time}Z")),
+            Self::LocalTimestamp(_) => Some(time.to_string()),
+        }
+    }
+
     /// Converts a stored number to its scale and nanoseconds.
     pub(crate) fn time(self, count: i64) -> (Scale, i128) {
         let scale = match self {
@@ -308,6 +330,27 @@ mod tests {
     use super::*;
 
     const MILLIS: TimeType = TimeType::Timestamp(MILLISECOND);
+
+    #[test]
+    fn stored_numbers_become_text_that_reads_back() {
+        for (kind, count, text) in [
+            (TimeType::Date, 20_822, "2027-01-04"),
+            (TimeType::TimeOfDay(MICROSECOND), 1, "00:00:00.000001"),
+            (MILLIS, -1, "1969-12-31T23:59:59.999Z"),
+            (TimeType::LocalTimestamp(1), 0, "1970-01-01T00:00:00"),
+        ] {
+            assert_eq!(kind.text(count).as_deref(), Some(text));
+            assert_eq!(kind.count(text, None), Ok(count));
+        }
+
+        assert_eq!(TimeType::TimeOfDay(MILLISECOND).text(86_400_000), None);
+        for count in [i64::MIN, i64::MAX] {
+            assert_eq!(
+                [MILLIS.text(count), TimeType::Date.text(count)],
+                [None, None]
+            );
+        }
+    }
 
     #[test]
     fn the_forms_that_databases_print_give_the_same_time() {

@@ -30,8 +30,11 @@ pub(super) enum Selection {
 
 impl Selector {
     pub(super) fn new(admin: Admin, args: &ConsumeArgs) -> Self {
+        let mut schemas = SchemaReader::new(admin, args.skip_unreadable);
+        schemas.has_readable_times = args.readable_times;
+
         Self {
-            schemas: SchemaReader::new(admin, args.skip_unreadable),
+            schemas,
             filter: args.filter.clone(),
             search: args.search.clone(),
             key_format: args.key_decoder.map_or(Format::Auto, Format::from),

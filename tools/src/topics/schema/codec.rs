@@ -108,6 +108,8 @@ pub struct SchemaReader {
     unavailable: HashSet<u32>,
     /// Whether to skip records that cannot be decoded.
     skips: bool,
+    /// Whether to write Avro's dates and times as text.
+    pub(crate) has_readable_times: bool,
 }
 
 impl SchemaReader {
@@ -118,6 +120,7 @@ impl SchemaReader {
             known: Codecs::new(),
             unavailable: HashSet::new(),
             skips,
+            has_readable_times: false,
         }
     }
 
@@ -204,8 +207,13 @@ impl SchemaReader {
     async fn decode(&mut self, value: &[u8]) -> anyhow::Result<Bytes> {
         let (id, data) =
             framing::split(value).context("the value does not begin with a schema id")?;
+        let has_readable_times = self.has_readable_times;
         let codec = self.codec(id).await?;
-        let text = codec.decode(data)?;
+        let text = if has_readable_times {
+            codec.decode_with_readable_times(data)?
+        } else {
+            codec.decode(data)?
+        };
 
         if codec.language() == Language::Avro
             && let Some(sorted) = sorted_fields(&text)
