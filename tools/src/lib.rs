@@ -10,6 +10,7 @@
 
 pub mod access;
 pub mod cli;
+mod deletions;
 pub mod groups;
 pub mod local;
 pub mod operations;
@@ -33,7 +34,7 @@ use std::process::ExitCode;
 use support::failure::{Code, OrCode as _};
 use support::global_options::GlobalOptions;
 use support::output::OutputFormat;
-use support::{failure, output, timeouts};
+use support::{failure, input, output, timeouts};
 use tables::{lock, table};
 use topic_files::{apply, export};
 use topics::partition::PartitionCommand;
@@ -112,10 +113,14 @@ fn parse(matches: &ArgMatches) -> anyhow::Result<Cli> {
 }
 
 async fn dispatch(
-    common: GlobalOptions,
+    mut common: GlobalOptions,
     command: Command,
     matches: &ArgMatches,
 ) -> anyhow::Result<ExitCode> {
+    if input::must_ask(&common) {
+        deletions::confirm(&mut common, &command).await?;
+    }
+
     match command {
         Command::Demo(args) => demo::run(&common, args).await,
         // These have no overall timeout, since they copy data or wait for a confirmation. Each request has its own.

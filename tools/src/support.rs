@@ -10,6 +10,7 @@ pub mod global_options;
 pub(crate) mod grouping;
 pub mod health;
 pub(crate) mod input;
+pub(crate) mod last_backup;
 pub mod lines;
 pub mod login;
 pub mod output;

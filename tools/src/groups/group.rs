@@ -9,13 +9,14 @@ use crate::support::global_options::GlobalOptions;
 
 use crate::support::output::{self, table};
 use crate::support::snapshot::ensure_formed;
+use crate::support::timeouts;
 use clap::{Args, Subcommand};
 use raftline_client::descriptions::{ConsumerGroupInfo, ConsumerGroupMember};
 use raftline_proto::ids::{Offset, PartitionIndex};
 use tokio::task::JoinSet;
 use tokio::time::timeout_at;
 
-use raftline_client::{Admin, GroupDescription, GroupPartition, TopicPartition};
+use raftline_client::{Admin, ErrorCode, GroupDescription, GroupPartition, TopicPartition};
 use serde_json::{Value, json};
 
 /// The subcommands of `raftline group`.
@@ -88,6 +89,31 @@ pub async fn run(common: &GlobalOptions, command: GroupCommand) -> anyhow::Resul
         GroupCommand::Import(args) => Box::pin(offsets::import(common, &admin, args)).await,
         GroupCommand::Delete(args) => delete(common, &admin, args).await,
     }
+}
+
+/// Describes the offsets that `group delete` would delete. Returns `None` if there are none.
+pub(crate) async fn loss(
+    common: &GlobalOptions,
+    args: &DeleteArgs,
+) -> anyhow::Result<Option<String>> {
+    let DeleteArgs { group, topic } = args;
+    let admin = timeouts::bounded(common, common.client()).await?.admin();
+
+    let offsets = match admin.committed_offsets(group, &[]).await {
+        Ok(mut offsets) => {
+            offsets.retain(|offset| topic.as_ref().is_none_or(|topic| offset.topic == *topic));
+            if offsets.is_empty() {
+                return Ok(None);
+            }
+            output::counted(offsets.len(), "partition")
+        }
+        Err(error) if error.code() == Some(ErrorCode::GroupNotFound) => return Ok(None),
+        Err(_) => "an unknown number of partitions".to_owned(),
+    };
+
+    Ok(Some(format!(
+        "Group {group} will lose its committed offsets in {offsets}. `raftline group export` saves them."
+    )))
 }
 
 async fn list(common: &GlobalOptions, admin: &Admin, args: ListArgs) -> anyhow::Result<()> {

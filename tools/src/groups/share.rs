@@ -129,6 +129,55 @@ pub async fn run(common: &GlobalOptions, command: ShareCommand) -> anyhow::Resul
     }
 }
 
+/// Describes the progress that a subcommand would delete. Returns `None` if there is none.
+pub(crate) async fn loss(
+    common: &GlobalOptions,
+    command: &ShareCommand,
+) -> anyhow::Result<Option<String>> {
+    let (group, topics, indexes) = if let ShareCommand::Delete { group, topic } = command {
+        (group, topic.as_slice(), &[][..])
+    } else if let ShareCommand::Reset(args) = command
+        && !args.dry_run
+    {
+        (&args.group, &args.topic[..], &args.partition[..])
+    } else {
+        return Ok(None);
+    };
+
+    let admin = bounded(common, common.client()).await?.admin();
+    let mut partitions = match admin.describe_share_group(group).await {
+        Ok(described) => described.partitions,
+        Err(error) if error.code() == Some(ErrorCode::GroupNotFound) => return Ok(None),
+        Err(_) => {
+            return Ok(Some(format!(
+                "Share group {group} will lose its progress. Its backlog is unknown."
+            )));
+        }
+    };
+
+    if !topics.is_empty() {
+        partitions.retain(|found| topics.iter().any(|topic| *found.partition.topic == **topic));
+    }
+    if !indexes.is_empty() {
+        partitions.retain(|found| indexes.contains(&found.partition.partition.0));
+    }
+    if partitions.is_empty() {
+        return Ok(None);
+    }
+
+    let backlog = ShareBacklog::of(&partitions);
+    let records = match backlog.records {
+        Some(records) => output::counted(records, "record"),
+        None => "unknown".to_owned(),
+    };
+
+    Ok(Some(format!(
+        "Share group {group} will lose its progress in {}, and {} not yet written. Its backlog there is {records}.",
+        output::counted(partitions.len(), "partition"),
+        output::counted(backlog.pending_dead_letters, "dead letter")
+    )))
+}
+
 async fn list(common: &GlobalOptions, admin: &Admin) -> anyhow::Result<()> {
     let listing = async {
         let groups = admin.share_groups().await?;

@@ -33,9 +33,6 @@ pub enum TraceCommand {
         /// Record value.
         #[arg(long, default_value = "raftline trace")]
         value: String,
-        /// Do not ask for confirmation on a terminal.
-        #[arg(long, short)]
-        yes: bool,
     },
 }
 
@@ -50,10 +47,9 @@ pub async fn run(
         partition,
         key,
         value,
-        yes,
     }: TraceCommand,
 ) -> anyhow::Result<()> {
-    if !yes {
+    if !common.yes {
         confirm(common, &topic).await?;
     }
 

@@ -47,6 +47,9 @@ pub struct GlobalOptions {
     /// `consume` waits this long for a reachable broker, but indefinitely for new records.
     #[arg(long, global = true, help_heading = "Global options", value_name = "SECONDS", default_value_t = 10.0, value_parser = parse_timeout)]
     pub timeout: f64,
+    /// Do not ask for confirmation. On a terminal, a command that would delete data asks first.
+    #[arg(long, short, global = true, help_heading = "Global options", env = "RAFTLINE_YES", value_parser = parse_switch)]
+    pub yes: bool,
     #[command(flatten)]
     pub login: LoginArgs,
     /// Start time of the command, from which the timeout is measured.
@@ -157,6 +160,14 @@ fn parse_timeout(text: &str) -> Result<f64, String> {
     let seconds = Some(crate::support::units::seconds(text)?)
         .filter(|seconds| *seconds > 0.0 && *seconds <= 86_400.0);
     seconds.ok_or_else(|| "expected more than 0 and at most 86400 seconds".into())
+}
+
+fn parse_switch(text: &str) -> Result<bool, String> {
+    match text {
+        "1" | "true" => Ok(true),
+        "" | "0" | "false" => Ok(false),
+        _ => Err("set RAFTLINE_YES to 1 or true, or unset it".into()),
+    }
 }
 
 /// Returns the timeout of one request, which is slightly shorter than the command's.

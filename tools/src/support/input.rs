@@ -1,6 +1,7 @@
 //! Reads a whole text file, or stdin, for commands that take one, and asks for confirmations.
 
 use crate::support::failure::{Code, require};
+use crate::support::global_options::GlobalOptions;
 use crate::support::output::note;
 use anyhow::Context as _;
 use raftline_security::text;
@@ -59,6 +60,16 @@ pub(crate) async fn read_yes_or_no() -> anyhow::Result<bool> {
     Ok(["y", "yes"].contains(&&*answer.trim().to_ascii_lowercase()))
 }
 
+/// Returns true if a person can see and answer a question.
+pub(crate) fn has_terminal() -> bool {
+    io::stdin().is_terminal() && io::stderr().is_terminal()
+}
+
+/// Returns true if a command must ask before it deletes data.
+pub(crate) fn must_ask(common: &GlobalOptions) -> bool {
+    !common.yes && has_terminal()
+}
+
 /// Shows what a command is about to delete, and fails unless the user agrees on a terminal.
 pub(crate) async fn confirm_deletion(summary: &str) -> anyhow::Result<()> {
     confirm(summary, "nothing was deleted").await
@@ -67,7 +78,7 @@ pub(crate) async fn confirm_deletion(summary: &str) -> anyhow::Result<()> {
 /// Shows an irreversible change, and fails unless the user agrees on a terminal. The error starts with `outcome`.
 pub(crate) async fn confirm(summary: &str, outcome: &str) -> anyhow::Result<()> {
     require!(
-        io::stdin().is_terminal() && io::stderr().is_terminal(),
+        has_terminal(),
         Code::NotConfirmed,
         "{outcome}, because there is no terminal on which to confirm: add --yes, or preview with --dry-run"
     );

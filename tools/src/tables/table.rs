@@ -1,6 +1,7 @@
 //! `raftline table`: creates, lists and describes tables. The submodules read and write their keys.
 
 mod bindings;
+pub(crate) mod loss;
 mod reads;
 mod redis_keys;
 mod redis_watch;

@@ -8,8 +8,10 @@ use super::files::{self, Format};
 use super::plan::{Action, Change, Plan};
 use crate::support::failure::{Code, fail};
 use crate::support::global_options::GlobalOptions;
+use crate::support::input;
 use crate::support::output::{OutputFormat, counted, note, print, printable};
 use crate::topics::schema::incompatibility;
+use crate::topics::topic::deletion_warning;
 use anyhow::Context as _;
 use clap::Args;
 use raftline_client::{Admin, BackupCallError, ErrorCode, NewTopic};
@@ -47,6 +49,10 @@ pub async fn run(common: &GlobalOptions, args: ApplyArgs) -> anyhow::Result<()> 
     let (admin, changes) = prepare(common, &args)
         .await
         .context("nothing was changed")?;
+
+    if input::must_ask(common) && !args.dry_run {
+        Box::pin(confirm_losses(common, &admin, &changes)).await?;
+    }
 
     // ACLs change in batches, each of which is atomic.
     let runs = changes.chunk_by(|one, next| is_acl(one) && is_acl(next));
@@ -129,6 +135,26 @@ async fn prepare(common: &GlobalOptions, args: &ApplyArgs) -> anyhow::Result<(Ad
     }
 
     Ok((admin, changes))
+}
+
+/// Shows the records that the new configs can delete, if any, and fails unless the user agrees.
+async fn confirm_losses(
+    common: &GlobalOptions,
+    admin: &Admin,
+    changes: &[Change],
+) -> anyhow::Result<()> {
+    let mut losses = Vec::new();
+    for change in changes {
+        if let Action::AlterTopic { name, configs, .. } = &change.action {
+            losses.extend(deletion_warning::loss(common, admin, name, configs, &[]).await?);
+        }
+    }
+
+    if losses.is_empty() {
+        return Ok(());
+    }
+
+    input::confirm(&losses.join("\n"), "nothing was changed").await
 }
 
 /// Asks the registry whether it would accept the schemas. The plan has checked those that the registry cannot.

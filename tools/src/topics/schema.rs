@@ -261,6 +261,26 @@ impl SchemaArgs {
     }
 }
 
+/// Describes the versions that a subcommand would delete permanently. A soft deletion loses nothing.
+pub(crate) fn loss(command: &SchemaCommand) -> Option<String> {
+    let SchemaCommand::Delete {
+        subject,
+        version,
+        permanent: true,
+    } = command
+    else {
+        return None;
+    };
+
+    let versions = match version {
+        Some(version) => format!("Version {version}"),
+        None => "Every version".to_owned(),
+    };
+    Some(format!(
+        "{versions} of {subject} will be deleted permanently. Records that need a deleted schema cannot be decoded."
+    ))
+}
+
 /// Runs a schema subcommand.
 ///
 /// # Errors

@@ -2,7 +2,7 @@
 
 mod cap_warning;
 mod delete_records;
-mod deletion_warning;
+pub(crate) mod deletion_warning;
 mod lifecycle;
 pub(crate) mod names;
 mod restore;
@@ -16,7 +16,7 @@ use crate::support::global_options::GlobalOptions;
 use crate::support::output::{self, OutputFormat, print, print_json, table};
 use crate::support::partitions::{destination, is_moving, is_under_replicated};
 use crate::support::snapshot::ensure_formed;
-use crate::support::units;
+use crate::support::{timeouts, units};
 use crate::transfers::bucket;
 use anyhow::bail;
 use clap::{Args, Subcommand};
@@ -56,7 +56,7 @@ pub enum TopicCommand {
     Alter(AlterArgs),
     /// Delete topics and all their records.
     Delete(DeleteTopicsArgs),
-    /// Delete a topic's oldest records.
+    /// Delete a topic's oldest records. Needs --yes if there is no terminal.
     #[command(after_help = "Examples:\n  \
         raftline topic delete-records orders --before '7 days ago' --dry-run\n  \
         raftline topic delete-records orders --partition 0 --before 1500 --yes")]
@@ -75,15 +75,12 @@ pub struct DeleteTopicsArgs {
     #[arg(required = true, value_name = "NAME")]
     names: Vec<String>,
     /// Treat the names as regular expressions that match whole names. Skips internal topics (names starting with `__`).
-    /// Asks for confirmation.
+    /// Needs --yes if there is no terminal.
     #[arg(long, short)]
     regex: bool,
     /// With --regex: list the matching topics without deleting them.
     #[arg(long, requires = "regex")]
     dry_run: bool,
-    /// Do not ask for confirmation. --regex requires it if stdin is not a terminal.
-    #[arg(long, short)]
-    yes: bool,
     /// Succeed if a topic does not exist, or if nothing matches.
     #[arg(long)]
     if_exists: bool,
@@ -185,6 +182,34 @@ pub async fn run(common: &GlobalOptions, command: TopicCommand) -> anyhow::Resul
         TopicCommand::DeleteRecords(args) => delete_records::run(common, args).await,
         TopicCommand::Restore(args) => restore::run(common, args).await,
     }
+}
+
+/// Describes the records that a subcommand would delete, unless the subcommand asks by itself.
+pub(crate) async fn loss(
+    common: &GlobalOptions,
+    command: &TopicCommand,
+) -> anyhow::Result<Option<String>> {
+    if let TopicCommand::Delete(args) = command
+        && !args.regex
+    {
+        let names = match names::single(&args.names) {
+            Some(name) => vec![name.to_owned()],
+            None => names::expand(&args.names)?,
+        };
+
+        let client = timeouts::bounded(common, common.client()).await?;
+        return lifecycle::loss(common, &client, &names).await;
+    }
+
+    if let TopicCommand::Alter(args) = command
+        && (!args.configs.is_empty() || !args.reset.is_empty())
+    {
+        let set = units::topic_configs(args.configs.clone())?;
+        let admin = timeouts::bounded(common, common.client()).await?.admin();
+        return deletion_warning::loss(common, &admin, &args.name, &set, &args.reset).await;
+    }
+
+    Ok(None)
 }
 
 async fn list(common: &GlobalOptions, admin: &Admin) -> anyhow::Result<()> {

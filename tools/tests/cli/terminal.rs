@@ -1,7 +1,7 @@
 //! Tests the CLI on a terminal: it escapes text from clients, and asks before it deletes or writes.
 
 use crate::common::Broker;
-use crate::wording::{assert_wording, without_numbers};
+use crate::wording::assert_wording;
 use std::io::Write as _;
 use std::process::{Command, Stdio};
 
@@ -11,8 +11,18 @@ const HOSTILE: &str = "x\x1b]0;title\x07\u{9b}2J";
 
 /// Runs a shell line on a pseudo-terminal, using `script` from util-linux. Returns its exit code and the screen's content.
 fn on_terminal(broker: &Broker, arguments: &str, typed: &str) -> (Option<i32>, String) {
+    on_terminal_with(broker, "", arguments, typed)
+}
+
+/// Like [`on_terminal`], with this value of `RAFTLINE_YES`.
+fn on_terminal_with(
+    broker: &Broker,
+    yes: &str,
+    arguments: &str,
+    typed: &str,
+) -> (Option<i32>, String) {
     let line = format!(
-        "{} --brokers {} {arguments}",
+        "RAFTLINE_YES={yes} {} --brokers {} {arguments}",
         env!("CARGO_BIN_EXE_raftline"),
         broker.address
     );
@@ -40,6 +50,26 @@ fn on_terminal(broker: &Broker, arguments: &str, typed: &str) -> (Option<i32>, S
 fn prompt(screen: &str) -> String {
     let (question, _) = screen.split_once("[y/N]").expect(screen);
     question.split_whitespace().collect::<Vec<_>>().join(" ")
+}
+
+fn run(broker: &Broker, line: &str) -> String {
+    broker.text(&line.split(' ').collect::<Vec<_>>(), b"")
+}
+
+/// Checks that a command asks a question that has this text, and stops if the user declines.
+#[track_caller]
+fn assert_asks(broker: &Broker, command: &str, text: &str) {
+    let (code, screen) = on_terminal(broker, &format!("--timeout 60 {command}"), "n\n");
+    assert!(prompt(&screen).contains(text), "{command}: {screen}");
+    assert_eq!(code, Some(1), "{command}: {screen}");
+}
+
+#[track_caller]
+fn assert_runs_unasked(broker: &Broker, command: &str) {
+    // The answer ends a question that should not have been asked.
+    let (code, screen) = on_terminal(broker, &format!("--timeout 60 {command}"), "n\n");
+    assert!(!screen.contains("[y/N]"), "{command}: {screen}");
+    assert_eq!(code, Some(0), "{command}: {screen}");
 }
 
 #[track_caller]
@@ -164,13 +194,17 @@ fn deleting_records_or_matching_topics_asks_on_a_terminal() {
     let broker = Broker::start();
     broker.ok(&["produce", "t"], b"one");
     let records = || broker.json(&["topic", "list"], b"")[0]["records"].as_u64();
-    for (command, before, after) in [
-        ("delete-records t --before end", 1, Some(0)),
-        ("delete -r t", 0, None),
+    for (command, text, before, after) in [
+        (
+            "delete-records t --before end",
+            "These records will be deleted: TOPIC PARTITION",
+            1,
+            Some(0),
+        ),
+        ("delete -r t", "1 topic will be deleted: t: ", 0, None),
     ] {
         let (code, screen) = on_terminal(&broker, &format!("topic {command}"), "\n");
-        assert!(screen.contains("[y/N]"), "{screen}");
-        assert_wording(command, &without_numbers(&prompt(&screen)));
+        assert!(prompt(&screen).contains(text), "{screen}");
         assert_eq!((code, records()), (Some(1), Some(before)));
         assert_eq!(
             on_terminal(&broker, &format!("topic {command}"), "y\n").0,
@@ -178,4 +212,107 @@ fn deleting_records_or_matching_topics_asks_on_a_terminal() {
         );
         assert_eq!(records(), after);
     }
+}
+
+#[test]
+fn deleting_a_topic_shows_its_records_and_its_backup() {
+    let mut broker = Broker::unstarted();
+    let bucket = broker.data().join("bucket");
+    std::fs::create_dir(&bucket).unwrap();
+    broker.start_again(&["--bucket", bucket.to_str().unwrap()]);
+
+    run(&broker, "topic create saved -p 1 -c raftline.backup=true");
+    run(&broker, "topic create other third -p 1");
+    run(&broker, "produce saved --template a --count 3");
+    run(&broker, "backup create");
+
+    assert_asks(&broker, "topic delete saved", "saved: 3 records");
+    assert_asks(&broker, "topic delete saved", "The last backup has it");
+    assert_asks(&broker, "topic delete other third", "does not have it");
+    assert_runs_unasked(&broker, "topic delete nosuch --if-exists");
+
+    let (code, screen) = on_terminal_with(&broker, "perhaps", "topic delete other", "n\n");
+    assert_eq!(code, Some(2), "{screen}");
+
+    let (code, screen) = on_terminal_with(&broker, "1", "topic delete other", "n\n");
+    assert!(code == Some(0) && !screen.contains("warning"), "{screen}");
+    assert_runs_unasked(&broker, "topic delete third --yes");
+    assert_eq!(on_terminal(&broker, "topic delete saved", "y\n").0, Some(0));
+
+    for name in ["saved", "other", "third"] {
+        broker.assert_fails(&["topic", "describe", name], b"", "unknown_topic");
+    }
+}
+
+#[test]
+fn configs_that_can_delete_records_need_an_answer() {
+    let broker = Broker::start();
+    run(&broker, "topic create t empty -p 1");
+    run(&broker, "produce t --template a --count 3 --timestamp=-1h");
+
+    for (config, text) in [
+        ("retention.ms=30", "records for 30 milliseconds"),
+        ("retention.bytes=1", "1 bytes per partition"),
+        ("cleanup.policy=compact", "only the last record of each key"),
+    ] {
+        let text = format!("{text}, which can permanently delete up to 3 of");
+        assert_asks(&broker, &format!("topic alter t -c {config}"), &text);
+    }
+
+    let file = broker.data().join("topics.yaml");
+    std::fs::write(&file, "topics: [{name: t, config: {retention.ms: 30}}]").unwrap();
+    let apply = format!("apply -f {} --allow-record-deletion", file.display());
+    assert_asks(&broker, &apply, "up to 3 of");
+    assert_runs_unasked(&broker, &format!("{apply} --dry-run"));
+    assert!(run(&broker, "topic describe t").contains("All configs have their default"));
+
+    assert_runs_unasked(&broker, "topic alter t -c retention.ms=1d");
+    assert_runs_unasked(&broker, "topic alter empty -c retention.ms=30");
+}
+
+#[test]
+fn deleting_several_keys_shows_their_number() {
+    let broker = Broker::start();
+    for (table, flags) in [("kv", ""), ("cache", " --redis")] {
+        run(&broker, &format!("table create {table}{flags}"));
+        for key in ["a1", "a2", "b"] {
+            run(&broker, &format!("table put {table} {key} value"));
+        }
+
+        let delete = format!("table delete {table}");
+        assert_asks(&broker, &format!("{delete} --prefix a"), "lose 2 keys");
+        assert_asks(&broker, &format!("{delete} --all"), "lose 3 keys");
+        assert_asks(
+            &broker,
+            &format!("table import {table} file --replace"),
+            "lose 3 keys",
+        );
+        assert_asks(
+            &broker,
+            &format!("topic delete {table}"),
+            "a table with 3 keys",
+        );
+
+        assert_runs_unasked(&broker, &format!("{delete} --prefix z"));
+        assert_runs_unasked(&broker, &format!("{delete} b"));
+        assert_eq!(run(&broker, &format!("{delete} --all")), "Deleted 2 keys\n");
+    }
+}
+
+#[test]
+fn deleting_offsets_progress_or_schemas_needs_an_answer() {
+    let broker = Broker::start();
+    run(&broker, "topic create t -p 2");
+    run(&broker, "group reset g --new --topic t --to-earliest");
+    assert_asks(&broker, "group delete g", "offsets in 2 partitions");
+
+    run(&broker, "share reset q --new --topic t --to-earliest");
+    let reset = "share reset q --topic t -p 1 --to-latest";
+    assert_asks(&broker, "share delete q", "progress in 2 partitions");
+    assert_asks(&broker, reset, "progress in 1 partition,");
+    assert_runs_unasked(&broker, &format!("{reset} --dry-run"));
+
+    broker.ok(&["schema", "register", "s"], br#""string""#);
+    assert_runs_unasked(&broker, "schema delete s");
+    assert_asks(&broker, "schema delete s --permanent", "Every version of s");
 }

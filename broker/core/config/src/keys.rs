@@ -48,7 +48,7 @@ impl Key {
 }
 
 /// The `RAFTLINE_*` environment variables that `raftlined` or `raftline` reads, but that are not configuration keys.
-const OTHER_VARIABLES: [&str; 15] = [
+const OTHER_VARIABLES: [&str; 16] = [
     raftline_platform::PORTABLE_VARIABLE,
     "RAFTLINE_CONTEXT",
     "RAFTLINE_CONFIG",
@@ -64,6 +64,7 @@ const OTHER_VARIABLES: [&str; 15] = [
     "RAFTLINE_SASL_MECHANISM",
     "RAFTLINE_TOKEN",
     "RAFTLINE_TOKEN_FILE",
+    "RAFTLINE_YES",
 ];
 
 /// Returns the unknown `RAFTLINE_*` variables among `names`, each with the most similar known variable.

@@ -12,7 +12,6 @@ use raftline_client::{Admin, ErrorCode, NewTopic};
 use raftline_shard::controller::group_configs::DEAD_LETTER_TOPIC;
 use serde_json::json;
 use std::collections::BTreeMap;
-use std::io::{self, IsTerminal as _};
 
 /// The options of `raftline share alter`.
 #[derive(Debug, Args)]
@@ -224,7 +223,7 @@ pub(super) async fn dead_letter_problem(admin: &Admin, group: &str) -> Option<St
 
 /// Asks whether to create a missing dead-letter topic. Returns false if there is no terminal.
 async fn wants_topic(topic: &str) -> anyhow::Result<bool> {
-    if !io::stdin().is_terminal() || !io::stderr().is_terminal() {
+    if !input::has_terminal() {
         return Ok(false);
     }
     note(&format!(

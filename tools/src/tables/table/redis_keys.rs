@@ -211,7 +211,7 @@ async fn read_entries(
 }
 
 /// Returns the selected keys in order. The table is sorted by hash, so this scans all of it.
-async fn selected_keys(
+pub(super) async fn selected_keys(
     table: &RedisTable,
     selection: &KeySelection,
 ) -> anyhow::Result<Vec<Vec<u8>>> {

@@ -50,7 +50,7 @@ pub struct ExportArgs {
 )]
 pub struct ImportArgs {
     /// Table name. A missing table is created with the default settings.
-    table: String,
+    pub(super) table: String,
     /// A file from `raftline table export`, or from `etcdctl snapshot save` against Raftline, or - for standard input.
     file: Option<PathBuf>,
     /// Copy a running Redis or Valkey. For a Redis Cluster, name any of its nodes. A redis:// or rediss:// URL works too.
@@ -61,7 +61,7 @@ pub struct ImportArgs {
     from_etcd: Option<SourceAddress>,
     /// Delete all keys of the table first. Without this option, the table must be empty.
     #[arg(long)]
-    replace: bool,
+    pub(super) replace: bool,
     #[command(flatten)]
     login: SourceLogin,
 }

@@ -4,7 +4,7 @@ use crate::support::failure::{Code, OrCode as _, fail, require};
 use crate::support::global_options::GlobalOptions;
 use crate::support::output::{self, table};
 use crate::support::partitions::offset_ranges;
-use crate::support::{input, time, timeouts};
+use crate::support::{input, last_backup, time, timeouts};
 use anyhow::Context as _;
 use clap::Args;
 use raftline_client::{Admin, StartAt, TopicPartition};
@@ -45,9 +45,6 @@ pub struct DeleteRecordsArgs {
     /// Show the new start offsets without deleting anything.
     #[arg(long)]
     dry_run: bool,
-    /// Do not ask for confirmation. Required if stdin is not a terminal.
-    #[arg(long, short)]
-    yes: bool,
 }
 
 /// The change of one partition's log start offset.
@@ -99,12 +96,15 @@ pub(super) async fn run(common: &GlobalOptions, args: DeleteRecordsArgs) -> anyh
         return report(common, &plan, &args);
     }
 
-    if !args.yes && total(&plan) > 0 {
-        input::confirm_deletion(&format!(
-            "These records will be deleted:\n\n{}",
-            plan_table(&plan)
-        ))
-        .await?;
+    if !common.yes && total(&plan) > 0 {
+        let mut summary = format!("These records will be deleted:\n\n{}", plan_table(&plan));
+        if input::has_terminal()
+            && let Some(topic) = &args.topic
+        {
+            summary += &last_backup::remark_on(common, &admin, topic).await;
+        }
+
+        input::confirm_deletion(&summary).await?;
     }
 
     for done in 0..plan.len() {

@@ -1,12 +1,16 @@
 //! Warns when a change of configs lets retention or compaction delete a topic's existing records.
 
 use crate::support::clock::wall_ms;
+use crate::support::global_options::GlobalOptions;
+use crate::support::last_backup;
 use crate::support::output::count;
 use crate::support::partitions::offset_ranges;
+use raftline_client::descriptions::TopicDescription;
 use raftline_client::{Admin, PartitionIndex, StartAt, Timestamp, TopicPartition};
 use raftline_proto::limits::FUTURE_MS_MAX;
 use raftline_proto::ordering::CollectOrdered;
 use raftline_shard::topic_configs::Settings;
+use raftline_shard::topic_configs::tiers::may_leave_disk;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::timeout;
@@ -22,6 +26,45 @@ pub(super) async fn warnings(
     let Ok(Ok(described)) = timeout(patience / 2, admin.describe_topic(name)).await else {
         return Vec::new();
     };
+
+    let effects = effects(admin, name, described, (set, reset), patience / 6).await;
+    effects
+        .iter()
+        .map(|effect| format!("warning: {name} now keeps {effect}"))
+        .collect()
+}
+
+/// Describes the records that a change can delete, for the question before it. Returns `None` if there are none.
+pub(crate) async fn loss(
+    common: &GlobalOptions,
+    admin: &Admin,
+    name: &str,
+    set: &BTreeMap<String, String>,
+    reset: &[String],
+) -> anyhow::Result<Option<String>> {
+    let described = admin.describe_topic(name).await?;
+    let effects = effects(admin, name, described, (set, reset), common.timeout() / 2).await;
+    if effects.is_empty() {
+        return Ok(None);
+    }
+
+    let mut text = String::new();
+    for effect in effects {
+        text += &format!("Topic {name} will keep {effect}.\n");
+    }
+
+    text += &last_backup::remark_on(common, admin, name).await;
+    Ok(Some(text))
+}
+
+/// Describes each stricter limit that can delete records. Spends at most `patience` on counting them, for each limit.
+async fn effects(
+    admin: &Admin,
+    name: &str,
+    described: TopicDescription,
+    (set, reset): (&BTreeMap<String, String>, &[String]),
+    patience: Duration,
+) -> Vec<String> {
     let indexes = described
         .topic
         .into_iter()
@@ -36,6 +79,7 @@ pub(super) async fn warnings(
         .map(|it| (it.name.clone(), it.value.clone()))
         .collect_map();
     let before = Settings::of(&configs);
+    let was_tiered = may_leave_disk(&configs);
 
     for config in described.configs {
         if reset.contains(&config.name) {
@@ -44,18 +88,26 @@ pub(super) async fn warnings(
     }
     configs.extend(set.clone());
 
-    let mut warnings = Vec::new();
-    for (rule, kept_from) in stricter_rules(before, Settings::of(&configs)) {
-        let records =
-            match timeout(patience / 6, records_before(admin, &partitions, kept_from)).await {
-                Ok(Ok(0)) => continue,
-                Ok(Ok(records)) => format!("up to {}", count(records)),
-                Ok(Err(_)) | Err(_) => "an unknown number".to_owned(),
-            };
-        warnings.push(format!("warning: {name} now keeps {rule}, which can permanently delete {records} of its records"));
+    let after = Settings::of(&configs);
+    let discards_remote = was_tiered && after.discards_remote;
+    let mut rules = stricter_rules(before, after);
+    if discards_remote {
+        rules.push(("only the records on its disks".to_owned(), StartAt::End));
     }
 
-    warnings
+    let mut effects = Vec::new();
+    for (rule, kept_from) in rules {
+        let records = match timeout(patience, records_before(admin, &partitions, kept_from)).await {
+            Ok(Ok(0)) => continue,
+            Ok(Ok(records)) => format!("up to {}", count(records)),
+            Ok(Err(_)) | Err(_) => "an unknown number".to_owned(),
+        };
+        effects.push(format!(
+            "{rule}, which can permanently delete {records} of its records"
+        ));
+    }
+
+    effects
 }
 
 /// Describes each limit that has become stricter, with the position from which it deletes nothing.

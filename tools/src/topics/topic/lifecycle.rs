@@ -1,13 +1,16 @@
 //! `raftline topic create` and `raftline topic delete`, for one topic or many.
 
 use super::names::{self, TopicPatterns};
+use super::usage::TopicUsage;
 use super::{CreateArgs, DeleteTopicsArgs, cap_warning};
 use crate::support::failure::{Code, require};
 use crate::support::global_options::GlobalOptions;
-use crate::support::output::{OutputFormat, note, print, print_json};
+use crate::support::last_backup::LastBackup;
+use crate::support::output::{OutputFormat, bytes, counted, note, print, print_json};
 use crate::support::snapshot::ensure_formed;
 use crate::support::{input, timeouts, units};
-use raftline_client::{Admin, AdminError, ErrorCode, NewTopic};
+use crate::tables::table::loss::count_all_keys;
+use raftline_client::{Admin, AdminError, Client, ErrorCode, NewTopic, TableKind};
 use serde_json::{Value, json};
 
 /// The result for one topic, as a line of text and as JSON.
@@ -74,21 +77,63 @@ pub(super) async fn delete(common: &GlobalOptions, args: DeleteTopicsArgs) -> an
         return change_one(common, name, delete).await;
     }
 
-    let admin = timeouts::bounded(common, common.client()).await?.admin();
+    let client = timeouts::bounded(common, common.client()).await?;
+    let admin = client.admin();
     let names = match args.regex {
         true => timeouts::bounded(common, matching_topics(&admin, &args)).await?,
         false => names::expand(&args.names)?,
     };
 
-    if args.regex && !args.yes && !args.dry_run && !names.is_empty() {
-        input::confirm_deletion(&format!(
-            "These topics and all their records will be deleted:\n  {}",
-            names.join("\n  ")
-        ))
-        .await?;
+    if args.regex && !common.yes && !args.dry_run && !names.is_empty() {
+        let summary = Box::pin(loss(common, &client, &names)).await?;
+        input::confirm_deletion(&summary.unwrap_or_else(|| names.join("\n"))).await?;
     }
 
     change_each(common, &admin, &names, "deleted", delete).await
+}
+
+/// Describes the contents of the topics and tables with these names. Returns `None` if none exists.
+pub(super) async fn loss(
+    common: &GlobalOptions,
+    client: &Client,
+    names: &[String],
+) -> anyhow::Result<Option<String>> {
+    let admin = client.admin();
+    let mut metadata = admin.overview(Vec::new()).await?;
+    metadata.topics.retain(|topic| names.contains(&topic.name));
+    if metadata.topics.is_empty() {
+        return Ok(None);
+    }
+
+    let usage = TopicUsage::fetch(common, &admin, &metadata).await;
+    let backup = LastBackup::fetch(common, &admin).await;
+
+    let mut text = format!(
+        "{} will be deleted:",
+        counted(metadata.topics.len(), "topic")
+    );
+    for topic in &metadata.topics {
+        let name = &topic.name;
+        let contents = if TableKind::of(topic).is_some() {
+            match timeouts::within(common, Box::pin(count_all_keys(client, name))).await {
+                Some(Ok(keys)) => format!("a table with {}", counted(keys, "key")),
+                Some(Err(_)) | None => "a table with an unknown number of keys".to_owned(),
+            }
+        } else {
+            match usage.records(topic) {
+                Some(records) => counted(records, "record"),
+                None => "an unknown number of records".to_owned(),
+            }
+        };
+
+        text += &format!("\n  {name}: {contents}");
+        if let Some(size) = usage.bytes(topic) {
+            text += &format!(", {} on disk", bytes(size));
+        }
+        text += &format!(". {}", backup.remark(&topic.id));
+    }
+
+    Ok(Some(text))
 }
 
 async fn matching_topics(admin: &Admin, args: &DeleteTopicsArgs) -> anyhow::Result<Vec<String>> {
