@@ -12,6 +12,7 @@ pub mod access;
 pub mod cli;
 mod deletions;
 pub mod groups;
+mod help;
 pub mod local;
 pub mod operations;
 pub mod records;
@@ -52,7 +53,7 @@ pub fn run() -> ExitCode {
 
     let matches = Cli::command()
         .try_get_matches()
-        .unwrap_or_else(|error| cli::with_kafka_hint(error).exit());
+        .unwrap_or_else(|error| cli::with_kafka_hint(help::with_layout(error)).exit());
     let format = matches.get_one("output").copied().unwrap_or_default();
     let fail = |error: &anyhow::Error| report_failure(error, format);
 
@@ -193,7 +194,7 @@ async fn dispatch(
         }
         Command::Dev(args) => dev::run(&common, args).await.map(|()| ExitCode::SUCCESS),
         Command::Generate(command) => {
-            generate::run(command, &Cli::command()).map(|()| ExitCode::SUCCESS)
+            generate::run(command, &help::full_grammar()).map(|()| ExitCode::SUCCESS)
         }
         Command::Log(command) => log::run(&common, command),
         Command::Broker(_) => unreachable!("the broker command runs before the runtime is created"),

@@ -242,6 +242,20 @@ fn every_command_has_help() {
 }
 
 #[test]
+fn help_is_short_and_manual_pages_are_complete() {
+    let output = raftline(&["group", "delete", "--help"]);
+    let help = String::from_utf8_lossy(&output.stdout);
+    assert!(help.contains("raftline group delete billing"), "{help}");
+    assert!(!help.contains("RAFTLINE_CA_CERT"), "{help}");
+
+    let folder = tempfile::tempdir().unwrap();
+    raftline(&["generate", "man", "--out", folder.path().to_str().unwrap()]);
+    let page = std::fs::read_to_string(folder.path().join("raftline-group-delete.1")).unwrap();
+    assert!(page.contains("raftline group delete billing"), "{page}");
+    assert!(page.contains("RAFTLINE_CA_CERT"), "{page}");
+}
+
+#[test]
 fn diagnostics_have_no_colours_in_a_pipe() {
     let output = cli_command()
         .args([

@@ -166,6 +166,8 @@ fn every_quoted_command_exists_with_its_flags() {
     let named = named_commands();
     assert!(named.len() > 30, "{named:?}");
 
+    // Only the top-level help lists the global options.
+    let global_options = help(&[]).expect("help");
     let mut help_pages = BTreeMap::new();
     for (file, command) in named {
         let words: Vec<&str> = command.split_whitespace().collect();
@@ -187,7 +189,7 @@ fn every_quoted_command_exists_with_its_flags() {
 
         for flag in words.iter().filter(|word| word.starts_with("--")) {
             assert!(
-                text.contains(flag) || *flag == "--help",
+                text.contains(flag) || global_options.contains(flag),
                 "{}: `raftline {command}` has no {flag}",
                 file.display()
             );
