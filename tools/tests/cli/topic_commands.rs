@@ -384,3 +384,19 @@ fn alter_warns_of_the_records_that_it_can_delete() {
         assert_eq!(counted, records, "{config}: {warning}");
     }
 }
+
+#[test]
+fn local_retention_without_tiering_gets_a_warning() {
+    let broker = Broker::start();
+    for line in [
+        "topic create t -c local.retention.ms=1h",
+        "topic alter t -c local.retention.bytes=1GB",
+    ] {
+        let output = broker.run(&words(line), b"");
+        let said = String::from_utf8_lossy(&output.stderr);
+        assert!(
+            output.status.success() && said.contains("is not tiered"),
+            "{line}: {said}"
+        );
+    }
+}

@@ -1,6 +1,7 @@
 //! Plans the changes to topics, and decides which of them can delete records.
 
 use super::{Action, Plan, controller_check};
+use crate::support::configs::untiered_warning;
 use crate::support::output::counted;
 use crate::support::units::config_text;
 use crate::topic_files::cluster_state::{ClusterState, TopicState};
@@ -92,7 +93,7 @@ impl Plan {
         }
 
         let expected_replicas = replicas.unwrap_or(controller_check::default_replicas(cluster));
-        self.warn_of_caps(name, &configs, expected_replicas);
+        self.warn_of_caps(name, &configs, Configs::new(), expected_replicas);
 
         let created = NewTopic::new(name)
             .partitions(partitions.unwrap_or(0))
@@ -145,7 +146,7 @@ impl Plan {
                 .collect_map(),
         };
         check(name, topic, cluster, &command)?;
-        self.warn_of_caps(name, &configs, existing.replicas);
+        self.warn_of_caps(name, &configs, existing.values(), existing.replicas);
 
         let before = existing.values();
         let mut after = before.clone();
@@ -198,8 +199,11 @@ impl Plan {
         Ok(())
     }
 
-    fn warn_of_caps(&mut self, name: &str, configs: &Configs, replicas: u32) {
-        for warning in capped::warnings(configs, replicas as usize) {
+    fn warn_of_caps(&mut self, name: &str, configs: &Configs, others: Configs, replicas: u32) {
+        let mut warnings = capped::warnings(configs, replicas as usize);
+        warnings.extend(untiered_warning(configs, others));
+
+        for warning in warnings {
             self.warnings.push(format!("{name}: {warning}"));
         }
     }
