@@ -337,9 +337,10 @@ async fn describe(
         topic.partitions = told.partitions;
     }
 
-    let (ranges, uploads) = tokio::join!(
+    let (ranges, uploads, restoring) = tokio::join!(
         ranges(common, admin, &topic),
-        bucket::status::uploads_of(admin, name, common.timeout() / 4)
+        bucket::status::uploads_of(admin, name, common.timeout() / 4),
+        Box::pin(restore::running(admin, name, common.timeout() / 4))
     );
 
     match common.output {
@@ -353,6 +354,7 @@ async fn describe(
             }
             document["configs"] = reply.configs.iter().map(config_json).collect();
             document["link"] = json!(reply.link);
+            document["restore"] = json!(restoring.as_ref().map(restore::progress_document));
             document["uploads"] = uploads
                 .iter()
                 .map(bucket::status::partition_document)
@@ -368,6 +370,10 @@ async fn describe(
                 format!("Link {link} copies this topic, so it is read-only. See `raftline link describe {link}`.\n\n")
             });
 
+            let restoring = restoring
+                .as_ref()
+                .map_or_else(String::new, restore::progress_text);
+
             let uploads = if uploads.is_empty() {
                 String::new()
             } else {
@@ -375,7 +381,7 @@ async fn describe(
             };
 
             Ok(print(&format!(
-                "{}\n{uploads}{link}{configs}",
+                "{}\n{uploads}{link}{restoring}{configs}",
                 partitions_text(&topic, &ranges)
             ))?)
         }

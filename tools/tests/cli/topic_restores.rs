@@ -62,6 +62,7 @@ fn topics_and_tables_return_from_a_backup() {
     assert_eq!(plan["partitions"][0]["end_offset"], 3);
     json("topic restore orders --as fork --before-offset 0=2");
     assert_eq!(text("consume fork --until-end -f %o=%s,"), "1=b,");
+    assert!(json("topic describe fork")["restore"].is_null());
 
     // The newest backup then lacks the topic.
     json("topic delete orders");

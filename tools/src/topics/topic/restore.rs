@@ -7,9 +7,9 @@ use crate::support::progress::Progress;
 use crate::support::{time, timeouts};
 use anyhow::Context;
 use clap::Args;
-use raftline_client::BackupCalls;
+use raftline_client::{Admin, BackupCalls};
 use raftline_proto::backup_api as pb;
-use serde_json::json;
+use serde_json::{Value, json};
 use std::time::Duration;
 
 /// The options of `raftline topic restore`.
@@ -71,6 +71,50 @@ pub(super) async fn run(common: &GlobalOptions, args: RestoreTopicArgs) -> anyho
          them for the next backup"
     );
     Ok(())
+}
+
+/// Returns the progress of a topic's running restore, for `topic describe`. Returns `None` also without `describe` on
+/// the cluster, and if the answer takes longer than `wait`.
+pub(super) async fn running(
+    admin: &Admin,
+    topic: &str,
+    wait: Duration,
+) -> Option<pb::DescribeTopicRestoreResponse> {
+    let calls = admin.backup_calls();
+    let request = pb::DescribeTopicRestoreRequest {
+        topic: topic.to_owned(),
+    };
+
+    match tokio::time::timeout(wait, calls.describe_topic_restore(&request)).await {
+        Ok(Ok(state)) if !state.done => Some(state),
+        Ok(_) | Err(_) => None,
+    }
+}
+
+pub(super) fn progress_text(state: &pb::DescribeTopicRestoreResponse) -> String {
+    let mut text = format!(
+        "This topic is being restored from backup {}, so it is read-only. Restored {} of {} offsets.\n",
+        state.backup_id,
+        output::count(state.offsets_done),
+        output::count(state.offsets_total)
+    );
+    for error in &state.errors {
+        text += &format!(
+            "The restore is retrying after an error: {}\n",
+            printable(error)
+        );
+    }
+
+    text + "\n"
+}
+
+pub(super) fn progress_document(state: &pb::DescribeTopicRestoreResponse) -> Value {
+    json!({
+        "backup": state.backup_id,
+        "offsets_done": state.offsets_done,
+        "offsets_total": state.offsets_total,
+        "errors": state.errors,
+    })
 }
 
 /// Waits until the topic is writable, however long that takes. Returns the descriptions of the skipped records.
@@ -154,3 +198,25 @@ fn parse_limit(text: &str) -> Result<pb::RestoreLimit, &'static str> {
 }
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_running_restore_shows_its_progress_and_errors() {
+        let state = pb::DescribeTopicRestoreResponse {
+            backup_id: "3-7".to_owned(),
+            offsets_done: 1500,
+            offsets_total: 4000,
+            errors: vec!["the bucket is unreachable".to_owned()],
+            ..pb::DescribeTopicRestoreResponse::default()
+        };
+
+        let text = progress_text(&state);
+        for part in ["backup 3-7", "1,500 of 4,000", "the bucket is unreachable"] {
+            assert!(text.contains(part), "{text}");
+        }
+        assert_eq!(progress_document(&state)["offsets_done"], 1500);
+    }
+}
