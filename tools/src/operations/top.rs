@@ -10,13 +10,14 @@ use crate::support::health::Health;
 use crate::support::output::{self, OutputFormat};
 use crate::support::scrapes::{Scrapes, scrape_all};
 use crate::support::signals::StopSignals;
-use crate::support::snapshot::take_snapshot;
+use crate::support::snapshot::{ClusterSnapshot, take_snapshot};
 use crate::support::units;
 use clap::Args;
 use raftline_client::Admin;
 use ratatui::DefaultTerminal;
 use ratatui::crossterm::event::{self, Event};
 use serde_json::Value;
+use std::collections::HashMap;
 use std::io::{self, IsTerminal as _};
 use std::time::Duration;
 use tables::{SORT_KEYS, TopSnapshot};
@@ -103,9 +104,26 @@ pub async fn run(common: &GlobalOptions, args: TopArgs) -> anyhow::Result<()> {
 async fn refresh(admin: &Admin, readings: &mut Scrapes) -> anyhow::Result<TopSnapshot> {
     let sight = take_snapshot(admin, Instant::now() + STATUS_WAIT).await?;
     let health = Health::of(&sight);
+    let sizes = replica_sizes(&sight);
 
     let before = std::mem::replace(readings, scrape_all(admin, &sight.metadata).await?);
-    Ok(TopSnapshot::of(sight.metadata, health, &before, readings))
+    Ok(TopSnapshot::of(sight.metadata, health, &before, readings).with_replica_sizes(&sizes))
+}
+
+/// Returns the bytes that the leaders of each topic have on disk.
+fn replica_sizes(sight: &ClusterSnapshot) -> HashMap<String, u64> {
+    let mut sizes: HashMap<String, u64> = HashMap::new();
+    for status in sight.nodes.values().flatten() {
+        for replica in &status.replicas {
+            if replica.role == "leader"
+                && let Some(bytes) = replica.log_bytes
+            {
+                *sizes.entry(replica.topic.clone()).or_default() += bytes;
+            }
+        }
+    }
+
+    sizes
 }
 
 /// Refreshes the offsets of the group whose detail view is open, until the screen closes.
@@ -143,9 +161,12 @@ fn print_once(
         document[table.title] = rows.iter().map(|row| table.document(row)).collect();
     }
 
+    let report = snapshot.health.clone().report();
+    document["health"] = report.document;
     if snapshot.health != Health::default() {
-        text += &format!("\n{}", snapshot.health.clone().report().text);
+        text += &format!("\n{}", report.text);
     }
+
     common.print(&text, &document)
 }
 

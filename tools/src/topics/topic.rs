@@ -215,14 +215,18 @@ pub(crate) async fn loss(
 async fn list(common: &GlobalOptions, admin: &Admin) -> anyhow::Result<()> {
     let metadata = admin.overview(Vec::new()).await?;
     ensure_formed(&metadata)?;
-    let (backlogs, usage) = tokio::join!(
+    let (backlogs, usage, remote_sizes) = tokio::join!(
         Backlogs::fetch(admin, &metadata),
-        TopicUsage::fetch(common, admin, &metadata)
+        TopicUsage::fetch(common, admin, &metadata),
+        Box::pin(usage::remote_sizes(common, admin))
     );
+    let remote_bytes = |topic: &TopicInfo| remote_sizes.as_ref()?.get(&topic.name).copied();
+
     if common.output == OutputFormat::Json {
         let with_usage = |topic| {
             let mut document = topic_json(topic);
             document["size_bytes"] = json!(usage.bytes(topic));
+            document["remote_bytes"] = json!(remote_bytes(topic));
             document["records"] = json!(usage.records(topic));
             document
         };
@@ -280,7 +284,7 @@ async fn list(common: &GlobalOptions, admin: &Admin) -> anyhow::Result<()> {
                 ills.push(format!("{moving} moving{}", backlog_suffix(backlog)));
             }
 
-            vec![
+            let mut row = vec![
                 topic.name.clone(),
                 topic.partitions.len().to_string(),
                 replication.to_string(),
@@ -288,26 +292,27 @@ async fn list(common: &GlobalOptions, admin: &Admin) -> anyhow::Result<()> {
                     .records(topic)
                     .map_or_else(|| "?".into(), output::count),
                 usage.bytes(topic).map_or_else(|| "?".into(), output::bytes),
-                if ills.is_empty() {
-                    "ok".into()
-                } else {
-                    ills.join(", ")
-                },
-            ]
+            ];
+            if remote_sizes.is_some() {
+                row.push(remote_bytes(topic).map_or_else(|| "?".into(), output::bytes));
+            }
+
+            row.push(if ills.is_empty() {
+                "ok".into()
+            } else {
+                ills.join(", ")
+            });
+            row
         })
         .collect();
 
-    Ok(print(&table(
-        &[
-            "TOPIC",
-            ">PARTITIONS",
-            ">REPLICAS",
-            ">RECORDS",
-            ">SIZE",
-            "STATE",
-        ],
-        &rows,
-    ))?)
+    let mut headings = vec!["TOPIC", ">PARTITIONS", ">REPLICAS", ">RECORDS", ">SIZE"];
+    if remote_sizes.is_some() {
+        headings.push(">REMOTE SIZE");
+    }
+    headings.push("STATE");
+
+    Ok(print(&table(&headings, &rows))?)
 }
 
 /// The configs that `topic describe` prints as text.

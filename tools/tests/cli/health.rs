@@ -106,6 +106,12 @@ fn the_cli_the_console_and_top_show_the_same_findings() {
 
     let top = three.text(&["top", "--interval", "1"]);
     assert!(top.contains(warning), "{top}");
+
+    let (_, top) = three.run(&["top", "--interval", "1"]);
+    assert!(
+        top["health"]["warnings"].to_string().contains(warning),
+        "{top}"
+    );
 }
 
 #[test]

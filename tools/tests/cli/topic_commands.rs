@@ -3,6 +3,7 @@
 use crate::common::three::ThreeBrokers;
 use crate::common::{Broker, cli_command};
 use crate::wording::assert_wording;
+use raftline_wait::eventually;
 use serde_json::{Value, json};
 
 fn words(line: &str) -> Vec<&str> {
@@ -184,6 +185,17 @@ fn topic_list_counts_one_replica_of_each_partition() {
         (100_000..150_000).contains(&listed[0]["size_bytes"].as_u64().unwrap()),
         "{listed}"
     );
+
+    eventually("the same size in top", || {
+        let (_, top) = three.run(&words("top --interval 1 --sort size"));
+        let size = |field: &str| top["topics"][0][field].as_f64().unwrap_or(0.0);
+        let is_one_replica = (100_000.0..150_000.0).contains(&size("replica_size_bytes"));
+        if is_one_replica && size("size_bytes") >= 300_000.0 {
+            Ok(())
+        } else {
+            Err(top.to_string())
+        }
+    });
 
     let text = three.text(&["topic", "list"]);
     assert!(

@@ -1,6 +1,7 @@
 //! `raftline topic restore`, with one broker and a directory as its bucket.
 
 use crate::common::Broker;
+use raftline_wait::eventually;
 
 fn words(line: &str) -> Vec<&str> {
     line.split(' ').collect()
@@ -27,6 +28,16 @@ fn topics_and_tables_return_from_a_backup() {
     json("table create cache --redis");
     text("table put cache color red");
     json("backup create");
+
+    eventually("the remote size in the topic list", || {
+        let topics = json("topic list");
+        let orders = topics
+            .as_array()?
+            .iter()
+            .find(|it| it["topic"] == "orders")?;
+        let is_shown = text("topic list").contains("REMOTE SIZE");
+        (is_shown && orders["remote_bytes"].as_u64()? > 0).then_some(())
+    });
 
     for (line, advice) in [
         ("topic restore orders", "--as"),

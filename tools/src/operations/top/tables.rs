@@ -33,6 +33,8 @@ pub(super) struct TopRow {
     pub(super) name: String,
     is_down: bool,
     values: Vec<Option<f64>>,
+    /// The size of all replicas of a topic, which only the JSON output has.
+    total_bytes: Option<f64>,
     /// The values of earlier refreshes, oldest first.
     history: VecDeque<Vec<Option<f64>>>,
 }
@@ -91,7 +93,13 @@ const OUT: TopColumn = (
     ByteRate,
     "raftline_sent_bytes_total",
 );
-const SIZE: TopColumn = (">SIZE", "size_bytes", Bytes, "raftline_topic_size_bytes");
+/// The metric counts all replicas, so [`TopSnapshot::with_replica_sizes`] replaces its values.
+const SIZE: TopColumn = (
+    ">SIZE",
+    "replica_size_bytes",
+    Bytes,
+    "raftline_topic_size_bytes",
+);
 const BROKERS: &[TopColumn] = &[
     (">LEADS", "leads", Count, "raftline_partitions_led"),
     IN,
@@ -211,6 +219,18 @@ impl TopSnapshot {
             cluster,
             group_detail: None,
         }
+    }
+
+    /// Sets each topic's SIZE, which is its last column, to the size of one replica, as `topic list` shows it.
+    pub(super) fn with_replica_sizes(mut self, sizes: &HashMap<String, u64>) -> Self {
+        let [_, topics, _] = &mut self.tables;
+        for row in &mut topics.rows {
+            let size = sizes.get(&row.name).map(|bytes| *bytes as f64);
+            row.total_bytes = row.values.pop().flatten();
+            row.values.push(size);
+        }
+
+        self
     }
 
     /// Replaces this snapshot with a later one, whose rows inherit their history.
@@ -359,7 +379,12 @@ impl TopTable {
             .zip(&row.values)
             .map(|(column, value)| (column.1, json!(value)));
 
-        output::json_object(values.chain([("name", json!(name))]))
+        let mut document = output::json_object(values.chain([("name", json!(name))]));
+        if self.title == "topics" {
+            document["size_bytes"] = json!(row.total_bytes);
+        }
+
+        document
     }
 }
 
@@ -369,6 +394,7 @@ impl TopRow {
             name,
             is_down: false,
             values,
+            total_bytes: None,
             history: VecDeque::new(),
         }
     }

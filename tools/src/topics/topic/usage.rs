@@ -4,6 +4,7 @@ use crate::support::global_options::GlobalOptions;
 use futures_util::{StreamExt as _, stream};
 use raftline_client::descriptions::{ClusterMetadata, TopicInfo};
 use raftline_client::{Admin, NodeId, StartAt};
+use raftline_proto::backup_api::DescribeBucketRequest;
 use raftline_proto::ids::PartitionIndex;
 use raftline_proto::ordering::CollectOrdered;
 use std::collections::{BTreeSet, HashMap};
@@ -110,6 +111,31 @@ impl TopicUsage {
             .map(|partition| self.records.get(&partition.group))
             .sum()
     }
+}
+
+/// Returns the bytes that each topic has in the bucket. A topic is missing if a leader did not respond.
+///
+/// Returns `None` without a bucket, without `describe` on the cluster, and if the answer is slow.
+pub(super) async fn remote_sizes(
+    common: &GlobalOptions,
+    admin: &Admin,
+) -> Option<HashMap<String, u64>> {
+    let calls = admin.backup_calls();
+    let request = DescribeBucketRequest::default();
+    let wait = (common.time_left() / 3).min(WAIT_MAX);
+    let Ok(Ok(response)) = tokio::time::timeout(wait, calls.describe_bucket(&request)).await else {
+        return None;
+    };
+
+    let mut sizes = HashMap::new();
+    for topic in response.topics {
+        if topic.partitions.iter().all(|it| it.leader.is_some()) {
+            let bytes: u64 = topic.partitions.iter().map(|it| it.uploaded_bytes).sum();
+            sizes.insert(topic.name, bytes);
+        }
+    }
+
+    Some(sizes)
 }
 
 const REQUESTS_MAX: usize = 32;
