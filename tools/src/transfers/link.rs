@@ -64,14 +64,12 @@ pub enum LinkCommand {
         #[arg(long)]
         accept_missing: bool,
     },
-    /// Make the topics writable without the source. Records that are not copied yet are lost.
+    /// Make the topics writable without the source. Records that are not copied yet are lost. Needs --yes if there is no
+    /// terminal.
     #[command(mut_arg("topic_names", |arg| arg.alias("topics")))]
     Failover {
         #[command(flatten)]
         args: CutoverArgs,
-        /// Do not ask for confirmation. Required if stdin is not a terminal.
-        #[arg(long, short)]
-        yes: bool,
     },
     /// Make a promoted link's Raftline source copy from this cluster, keeping its records.
     #[command(after_help = "Examples:\n  \
@@ -126,7 +124,7 @@ pub async fn run(common: &GlobalOptions, command: LinkCommand) -> anyhow::Result
             let wait = Duration::from_secs(wait);
             cutover::promote(common, links, &args, wait, accept_missing).await
         }
-        LinkCommand::Failover { args, yes } => cutover::failover(common, links, &args, yes).await,
+        LinkCommand::Failover { args } => cutover::failover(common, links, &args, common.yes).await,
         LinkCommand::Reverse(args) => reversal::run(common, &admin, args).await,
         LinkCommand::Delete { name, dry_run } => {
             lifecycle::delete(common, links, name, dry_run).await

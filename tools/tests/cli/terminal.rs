@@ -231,6 +231,14 @@ fn deleting_a_topic_shows_its_records_and_its_backup() {
     assert_asks(&broker, "topic delete other third", "does not have it");
     assert_runs_unasked(&broker, "topic delete nosuch --if-exists");
 
+    run(&broker, "backup create");
+    assert_asks(
+        &broker,
+        "backup configure --retention 1ms",
+        "can delete up to",
+    );
+    assert_runs_unasked(&broker, "backup configure --retention 1d");
+
     let (code, screen) = on_terminal_with(&broker, "perhaps", "topic delete other", "n\n");
     assert_eq!(code, Some(2), "{screen}");
 

@@ -1,8 +1,9 @@
 //! `raftline backup configure`.
 
 use crate::support::global_options::GlobalOptions;
-use crate::support::output::table;
+use crate::support::output::{counted, table};
 use crate::support::units::format_millis;
+use crate::support::{clock, input};
 use clap::Args;
 use raftline_client::BackupCalls;
 use raftline_proto::backup_api as pb;
@@ -31,6 +32,10 @@ pub(super) async fn run(
     calls: &BackupCalls,
     args: &ConfigureArgs,
 ) -> anyhow::Result<ExitCode> {
+    if input::must_ask(common) && (args.retention.is_some() || args.reset) {
+        confirm_expiry(calls, args.retention).await?;
+    }
+
     let request = pb::ConfigureBackupsRequest {
         all_topics: args.all_topics,
         interval_ms: args.interval,
@@ -84,6 +89,40 @@ pub(super) async fn run(
     common.print(&table(&["SETTING", "VALUE", "SOURCE"], &rows), &document)?;
 
     Ok(ExitCode::SUCCESS)
+}
+
+/// Asks before a shorter retention lets backups expire. `None` stands for a reset to the brokers' option.
+async fn confirm_expiry(calls: &BackupCalls, retention_ms: Option<u64>) -> anyhow::Result<()> {
+    let current = calls
+        .describe_backup_settings(&pb::DescribeBackupSettingsRequest {})
+        .await?;
+    let retention_ms = match retention_ms {
+        Some(ms) if ms < current.retention_ms => ms,
+        // The brokers do not report their option while a stored value overrides it.
+        None if current.retention_stored => 0,
+        Some(_) | None => return Ok(()),
+    };
+
+    let mut backups = calls
+        .list_backups(&pb::ListBackupsRequest {})
+        .await?
+        .backups;
+    let total = backups.len();
+    let expiry_ms = clock::wall_ms().saturating_sub_unsigned(retention_ms);
+
+    // The newest backup never expires.
+    backups.pop();
+    backups.retain(|backup| backup.time_ms < expiry_ms);
+    if backups.is_empty() {
+        return Ok(());
+    }
+
+    let summary = format!(
+        "With the new retention, the next clean-up can delete up to {} of {}.",
+        backups.len(),
+        counted(total, "backup")
+    );
+    input::confirm(&summary, "nothing was changed").await
 }
 
 /// Parses a duration. It needs a unit, because `--retention 7` must not mean 7 milliseconds.
