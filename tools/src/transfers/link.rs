@@ -4,6 +4,7 @@
 
 mod cutover;
 mod lifecycle;
+mod patterns;
 mod problems;
 mod reversal;
 mod selection;

@@ -247,3 +247,25 @@ fn a_failover_reports_that_the_link_is_paused() {
         assert_eq!(findings(&run(&target, line)["warnings"]), ["link_paused "]);
     }
 }
+
+#[test]
+fn a_check_accepts_commas_and_reports_an_empty_selection() {
+    let source = Broker::start();
+    let target = Broker::start();
+    for topic in ["orders-eu", "inventory"] {
+        run(&source, &format!("topic create {topic} -p 1"));
+    }
+    let check = format!("link check --source {} --topics", source.kafka());
+
+    let report = run(&target, &format!("{check} orders-eu,inventory"));
+    assert_eq!(report["topics"].as_array().unwrap().len(), 2, "{report}");
+
+    let output = target.run(&words(&format!("{check} orders*")), b"");
+    let text = String::from_utf8_lossy(&output.stdout);
+    let warning = String::from_utf8_lossy(&output.stderr);
+    assert!(
+        text.contains("No topic is selected") && !text.contains("Ready"),
+        "{text}"
+    );
+    assert!(warning.contains("write 'orders.*'"), "{warning}");
+}

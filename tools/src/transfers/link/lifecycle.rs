@@ -78,6 +78,7 @@ pub(super) async fn check(
     );
     text += &problems::text(&report.problems);
     text += &match errors {
+        0 if report.topics.is_empty() => NOTHING_SELECTED.to_owned(),
         0 => format!(
             "\nReady to link, with {warnings}. Run `raftline link create NAME` with the same options.\n"
         ),
@@ -317,3 +318,6 @@ fn topics_table(topics: &[pb::SourceTopic]) -> String {
 
     format!("\n{}", table(&["TOPIC", ">PARTITIONS", ">SIZE"], &rows))
 }
+
+const NOTHING_SELECTED: &str = "\nNo topic is selected, so a link would copy no records yet. --topics takes regular \
+    expressions that must match a whole name, such as 'orders.*'.\n";

@@ -1,5 +1,6 @@
 //! A link's settings: as flags and as text.
 
+use super::patterns;
 use crate::support::{output, units};
 use clap::Args;
 use raftline_proto::link_api::LinkSpec;
@@ -16,13 +17,14 @@ pub struct SettingsArgs {
     /// Copy the schemas of this registry, with their ids.
     #[arg(long, value_name = "URL")]
     registry: Option<String>,
-    /// Copy the topics whose whole name matches. May be repeated [default: all but internal topics].
+    /// Copy the topics whose whole name matches a regular expression, such as 'orders.*'. Separate several with commas
+    /// [default: all but internal topics].
     #[arg(long, value_name = "REGEX")]
     topics: Vec<String>,
-    /// Skip the topics whose whole name matches. May be repeated.
+    /// Skip the topics whose whole name matches a regular expression. Separate several with commas.
     #[arg(long, value_name = "REGEX")]
     exclude_topics: Vec<String>,
-    /// Copy the offsets of the groups whose whole name matches. May be repeated [default: all].
+    /// Copy the offsets of the groups whose whole name matches a regular expression. May be repeated [default: all].
     #[arg(long, value_name = "REGEX")]
     groups: Vec<String>,
     /// Copy at most this many bytes per second, such as 50MB. 0 removes the limit.
@@ -58,8 +60,11 @@ impl SettingsArgs {
                 .or(old.credentials)
                 .filter(|name| !name.is_empty()),
             registry: self.registry.or(old.registry).filter(|url| !url.is_empty()),
-            topics: replaced(old.topics, self.topics),
-            excluded_topics: replaced(old.excluded_topics, self.exclude_topics),
+            topics: replaced(old.topics, patterns::of_topics(&self.topics)),
+            excluded_topics: replaced(
+                old.excluded_topics,
+                patterns::of_topics(&self.exclude_topics),
+            ),
             groups: replaced(old.groups, self.groups),
             bytes_per_second: self.rate.or(old.bytes_per_second).filter(|rate| *rate > 0),
             follow_deletions: self.follow_deletions.unwrap_or(old.follow_deletions),
