@@ -4,6 +4,8 @@
 
 mod cutover;
 mod lifecycle;
+mod meter;
+mod monitor;
 mod patterns;
 mod problems;
 mod reversal;
@@ -35,14 +37,9 @@ pub enum LinkCommand {
     /// List links with their state and lag.
     #[command(visible_alias = "ls")]
     List,
-    /// Show a link's topics, lag and problems.
-    Describe {
-        #[command(flatten)]
-        selection: Selection,
-        /// Also show every partition. JSON output always has them.
-        #[arg(long)]
-        partitions: bool,
-    },
+    /// Show a link's progress, topics, lag and problems.
+    #[command(visible_alias = "status")]
+    Describe(status::DescribeArgs),
     /// Stop copying for now. The topics stay read-only.
     Pause {
         /// Link name.
@@ -110,10 +107,7 @@ pub async fn run(common: &GlobalOptions, command: LinkCommand) -> anyhow::Result
         LinkCommand::Create(args) => lifecycle::create(common, links, args).await,
         LinkCommand::Update(args) => lifecycle::update(common, links, args).await,
         LinkCommand::List => status::list(common, links).await,
-        LinkCommand::Describe {
-            selection,
-            partitions,
-        } => status::describe(common, links, &selection, partitions).await,
+        LinkCommand::Describe(args) => status::describe(common, &admin, &args).await,
         LinkCommand::Pause { name } => lifecycle::pause(common, links, name).await,
         LinkCommand::Resume(args) => lifecycle::resume(common, links, args).await,
         LinkCommand::Verify(selection) => verification::run(common, links, &selection).await,

@@ -4,6 +4,7 @@ use crate::common::Broker;
 use crate::wording::assert_wording;
 use raftline_wait::eventually;
 use serde_json::{Value, json};
+use std::io::{BufRead as _, BufReader};
 
 fn words(line: &str) -> Vec<&str> {
     line.split(' ').collect()
@@ -268,4 +269,35 @@ fn a_check_accepts_commas_and_reports_an_empty_selection() {
         "{text}"
     );
     assert!(warning.contains("write 'orders.*'"), "{warning}");
+}
+
+#[test]
+fn a_link_is_awaited_and_watched() {
+    let (source, target) = linked_pair();
+    run(&source, "produce orders --template x --count 2");
+
+    let link = run(&target, "link status old --wait");
+    assert_eq!(link["topics"][0]["partitions"][0]["copied_end"], 5);
+    assert_eq!(link["progress"]["percent"], 100);
+
+    eventually("the copy's size", || {
+        let progress = run(&target, "link describe old")["progress"].clone();
+        (progress["copied_bytes"].as_u64() > Some(0))
+            .then_some(())
+            .ok_or(progress)
+    });
+
+    let mut watcher = target.spawn(&words("link describe old --watch"));
+    let mut line = String::new();
+    let outcome = BufReader::new(watcher.stdout.take().unwrap()).read_line(&mut line);
+    watcher.kill().unwrap();
+    watcher.wait().unwrap();
+    assert!(outcome.is_ok() && line.contains("100%"), "{line}");
+
+    run(&target, "link pause old");
+    eventually("the paused partition", || {
+        run(&target, "link describe old")["topics"][0]["partitions"][0]["state"] == "paused"
+    });
+    let message = target.failure(&words("link describe old --wait"), b"", "invalid_state");
+    assert!(message.contains("link resume old"), "{message}");
 }

@@ -76,6 +76,15 @@ pub fn backlog_suffix(backlog: Option<Backlog>) -> String {
 }
 
 impl Backlog {
+    /// Creates a backlog. A rate of zero means that the rate is unknown.
+    #[must_use]
+    pub const fn new(bytes: u64, bytes_per_second: u64) -> Self {
+        Self {
+            bytes,
+            bytes_per_second,
+        }
+    }
+
     /// Estimates the seconds until the replica has caught up, assuming that nothing more is produced.
     fn seconds_left(self) -> Option<u64> {
         (self.bytes_per_second > 0).then(|| self.bytes.div_ceil(self.bytes_per_second))

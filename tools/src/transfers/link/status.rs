@@ -1,28 +1,54 @@
 //! `raftline link list` and `describe`.
 
+use super::monitor::{Monitor, Observation};
 use super::problems;
 use super::selection::Selection;
 use super::settings::{self, fact};
 use crate::support::global_options::GlobalOptions;
 use crate::support::output::{self, OutputFormat, counted, table};
 use crate::support::{time, units};
-use raftline_client::{LinkCallError, LinkCalls};
+use clap::Args;
+use raftline_client::{Admin, LinkCallError, LinkCalls};
 use raftline_proto::link_api::{self as pb, LinkState, PartitionState, TopicPhase};
 use serde_json::{Value, json};
 use std::process::ExitCode;
+
+/// The options of `raftline link describe`.
+#[derive(Debug, Args)]
+pub struct DescribeArgs {
+    #[command(flatten)]
+    selection: Selection,
+    /// Also show every partition. JSON output always has them.
+    #[arg(long)]
+    partitions: bool,
+    /// First wait, without a time limit, until the copies have every record that the source has now. Fails if the link
+    /// is paused or a partition stops.
+    #[arg(long)]
+    wait: bool,
+    /// Check the progress every second until Ctrl-C, and print each change with its time.
+    #[arg(long, conflicts_with_all = ["wait", "partitions"])]
+    watch: bool,
+}
 
 pub(super) async fn list(common: &GlobalOptions, links: &LinkCalls) -> anyhow::Result<ExitCode> {
     let listed = links.list_links(&pb::ListLinksRequest {}).await?.links;
 
     let row = |link: &pb::LinkOverview| {
         let spec = link.spec.clone().unwrap_or_default();
+        let is_copying = link.state() == LinkState::Active
+            && link.stopped_partitions == 0
+            && link.retrying_partitions == 0;
+
         vec![
             spec.name,
             spec.source.first().cloned().unwrap_or_default(),
             link.topics.to_string(),
             link.partitions.to_string(),
             output::count(link.lag),
-            time_behind(link.lag_ms),
+            time_behind(
+                link.lag_ms,
+                is_copying && has_backlog(link.lag, link.lag_ms),
+            ),
             condition(link),
         ]
     };
@@ -46,26 +72,32 @@ pub(super) async fn list(common: &GlobalOptions, links: &LinkCalls) -> anyhow::R
 
 pub(super) async fn describe(
     common: &GlobalOptions,
-    links: &LinkCalls,
-    selection: &Selection,
-    shows_partitions: bool,
+    admin: &Admin,
+    args: &DescribeArgs,
 ) -> anyhow::Result<ExitCode> {
-    let described = fetch(links, selection).await?;
-    let link = described.link.clone().unwrap_or_default();
+    let mut monitor = Monitor::new(admin, &args.selection);
+    if args.watch {
+        return monitor.watch(common).await;
+    }
+
+    let observation = if args.wait {
+        monitor.wait().await?
+    } else {
+        monitor.measure().await?
+    };
 
     if common.output == OutputFormat::Json {
-        let mut document = link_document(&link);
-        document["topics"] = topic_documents(&described.topics);
-        document["problems"] = json!(described.problems);
-        document["groups"] = json!(described.groups);
-        document["metadata_copied_at_ms"] = json!(described.metadata_copied_at_ms);
-        document["offsets_copied_at_ms"] = json!(described.offsets_copied_at_ms);
-
-        output::print_json(&document)?;
+        output::print_json(&document(&observation))?;
         return Ok(ExitCode::SUCCESS);
     }
 
-    let mut text = format!("link {}: {}\n\n", selection.name, condition(&link));
+    let Observation {
+        described, reading, ..
+    } = observation;
+    let link = described.link.clone().unwrap_or_default();
+
+    let mut text = format!("link {}: {}\n\n", args.selection.name, condition(&link));
+    text += &fact("Progress", &reading.text());
     text += &fact("Source cluster", &link.source_cluster);
     text += &link.spec.as_ref().map(settings::text).unwrap_or_default();
 
@@ -84,7 +116,7 @@ pub(super) async fn describe(
     }
 
     text += &topics_table(&described.topics);
-    if shows_partitions {
+    if args.partitions {
         text += &partitions_table(&described.topics);
     }
 
@@ -116,6 +148,33 @@ pub(super) async fn fetch(
     };
 
     links.describe_link(&request).await
+}
+
+pub(super) fn document(observation: &Observation) -> Value {
+    let described = &observation.described;
+
+    let mut document = link_document(&described.link.clone().unwrap_or_default());
+    document["topics"] = topic_documents(&described.topics);
+    document["problems"] = json!(described.problems);
+    document["groups"] = json!(described.groups);
+    document["metadata_copied_at_ms"] = json!(described.metadata_copied_at_ms);
+    document["offsets_copied_at_ms"] = json!(described.offsets_copied_at_ms);
+    document["progress"] = observation.reading.document();
+    document
+}
+
+/// Returns whether a topic is working off a backlog, and none of its partitions is held up.
+pub(super) fn is_catching_up(topic: &pb::LinkedTopic) -> bool {
+    let is_held_up = |partition: &pb::LinkedPartition| {
+        matches!(
+            partition.state(),
+            PartitionState::Paused | PartitionState::Retrying | PartitionState::Stopped
+        )
+    };
+
+    topic.phase() == TopicPhase::Copying
+        && has_backlog(topic.lag, topic.lag_ms)
+        && !topic.partitions.iter().any(is_held_up)
 }
 
 /// Formats the topics as a paragraph.
@@ -183,7 +242,7 @@ fn topic_row(topic: &pb::LinkedTopic) -> Vec<String> {
         topic.name.clone(),
         topic.partition_count.to_string(),
         lag,
-        time_behind(topic.lag_ms),
+        time_behind(topic.lag_ms, is_catching_up(topic)),
         state,
     ]
 }
@@ -195,12 +254,21 @@ fn partitions_table(topics: &[pb::LinkedTopic]) -> String {
     let mut rows = Vec::new();
     for topic in topics {
         for partition in &topic.partitions {
+            let is_copying = partition.state() == PartitionState::Copying;
+            let lag = partition
+                .source_end
+                .unwrap_or(0)
+                .saturating_sub(partition.copied_end);
+
             rows.push(vec![
                 topic.name.clone(),
                 partition.partition.to_string(),
                 known(copied_end(partition)),
                 known(partition.source_end),
-                time_behind(partition.lag_ms),
+                time_behind(
+                    partition.lag_ms,
+                    is_copying && has_backlog(lag, partition.lag_ms),
+                ),
                 partition.state().to_string(),
             ]);
         }
@@ -218,7 +286,7 @@ fn partitions_table(topics: &[pb::LinkedTopic]) -> String {
 }
 
 /// Describes a link's state, and everything that needs attention.
-fn condition(link: &pb::LinkOverview) -> String {
+pub(super) fn condition(link: &pb::LinkOverview) -> String {
     let mut parts = vec![link.state().to_string()];
     for (count, noun) in [
         (link.stopped_partitions, "stopped partition"),
@@ -234,8 +302,18 @@ fn condition(link: &pb::LinkOverview) -> String {
     parts.join(", ")
 }
 
-fn time_behind(lag_ms: Option<u64>) -> String {
-    lag_ms.map_or_else(|| "-".to_owned(), |ms| units::format_millis(ms - ms % 1000))
+fn has_backlog(lag: u64, lag_ms: Option<u64>) -> bool {
+    lag > 0 && lag_ms.is_some_and(|ms| ms >= BACKLOG_AGE_MIN_MS)
+}
+
+/// Hides the time while a backlog is being copied. It grows even though the copy advances, and in a first copy it
+/// counts from the copy's start, whatever the age of the missing records.
+fn time_behind(lag_ms: Option<u64>, is_catching_up: bool) -> String {
+    match lag_ms {
+        Some(_) if is_catching_up => "catching up".to_owned(),
+        Some(ms) => units::format_millis(ms - ms % 1000),
+        None => "-".to_owned(),
+    }
 }
 
 fn copied_end(partition: &pb::LinkedPartition) -> Option<u64> {
@@ -258,4 +336,36 @@ fn partition_document(partition: &pb::LinkedPartition) -> Value {
         "problem": partition.problem,
         "can_accept_gap": partition.can_accept_gap,
     })
+}
+
+/// A link that keeps up with a busy source also has some lag, but only for a moment.
+const BACKLOG_AGE_MIN_MS: u64 = 2000;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn behind_shows_no_time_while_a_backlog_is_being_copied() {
+        for (state, lag, lag_ms, behind) in [
+            (PartitionState::Copying, 500, 90_000, "catching up"),
+            (PartitionState::Copying, 500, 300, "0s"),
+            (PartitionState::Copying, 0, 90_000, "1m30s"),
+            (PartitionState::Retrying, 500, 90_000, "1m30s"),
+            (PartitionState::Paused, 500, 90_000, "1m30s"),
+        ] {
+            let topic = pb::LinkedTopic {
+                phase: TopicPhase::Copying.into(),
+                lag,
+                lag_ms: Some(lag_ms),
+                partitions: vec![pb::LinkedPartition {
+                    state: state.into(),
+                    ..pb::LinkedPartition::default()
+                }],
+                ..pb::LinkedTopic::default()
+            };
+
+            assert_eq!(topic_row(&topic)[3], behind, "{state} {lag}");
+        }
+    }
 }
