@@ -24,7 +24,7 @@ mod transactions;
 use crate::clock::{self, format_duration};
 use crate::cluster::{Backoff, Cluster, NO_LEADER, refusal, time_left};
 use crate::config::{Isolation, MissingTopic};
-use crate::connection::{Purpose, Stub, broker_stub, describe_status, final_refusal};
+use crate::connection::{Purpose, Stub, broker_stub, describe_failure, final_refusal};
 use crate::descriptions::{ClusterMetadata, NodeStatus, Spent};
 use crate::error::{AdminError, ErrorCode, Refusal};
 use crate::limits::METADATA_ATTEMPT_TIMEOUT;
@@ -322,10 +322,14 @@ impl Admin {
         let waited = METADATA_ATTEMPT_TIMEOUT.min(self.cluster.config.request_timeout);
         match tokio::time::timeout(waited, call(self.node_stub(node, waited).await?)).await {
             Ok(Ok(reply)) => Ok(reply.into_inner()),
-            Ok(Err(status)) => Err(node_error(node, &status)),
+            Ok(Err(status)) => Err(node_error(node, &self.address_of(node), &status)),
             Err(_) => Err(AdminError::NodeSilent {
                 node: node.get(),
-                reason: format!("no response within {}", format_duration(waited)),
+                reason: format!(
+                    "no response from {} within {}",
+                    self.address_of(node),
+                    format_duration(waited)
+                ),
             }),
         }
     }
@@ -392,6 +396,15 @@ impl Admin {
                     known,
                 }
             })
+    }
+
+    /// Returns the address that a broker advertises, for an error message.
+    fn address_of(&self, node: NodeId) -> String {
+        let view = self.cluster.view();
+        view.brokers
+            .get(&node)
+            .cloned()
+            .unwrap_or_else(|| format!("broker {node}"))
     }
 
     /// Sends a request, and retries until it succeeds, fails with a non-retriable error, or reaches the request
@@ -509,7 +522,7 @@ impl Admin {
                             }
                             Ok(Some(Err(status))) => match final_refusal(&status) {
                                 Some(refusal) => return Err(refusal.into()),
-                                None => last_failure = describe_status(&status),
+                                None => last_failure = describe_failure(&address, &status),
                             },
                             Ok(Some(Ok(Ok(reply)))) => {
                                 if let Recipient::Coordinator(known) = whom {
@@ -655,12 +668,12 @@ impl Admin {
 
 /// Converts a failed gRPC call to a broker into an `AdminError`. An authorisation failure gets its own error, so that
 /// callers do not conclude that the broker is down.
-fn node_error(node: NodeId, status: &tonic::Status) -> AdminError {
+fn node_error(node: NodeId, address: &str, status: &tonic::Status) -> AdminError {
     let denial = final_refusal(status).filter(|refusal| refusal.code == ErrorCode::NotAuthorized);
     denial.map_or_else(
         || AdminError::NodeSilent {
             node: node.get(),
-            reason: describe_status(status),
+            reason: describe_failure(address, status),
         },
         AdminError::from,
     )

@@ -192,6 +192,17 @@ pub(crate) fn final_refusal(status: &tonic::Status) -> Option<Refusal> {
     })
 }
 
+/// Describes a failed call, and names the address if the connection failed. The caller may never have seen that
+/// address, because brokers advertise their own.
+pub(crate) fn describe_failure(address: &str, status: &tonic::Status) -> String {
+    let cause = describe_status(status);
+    if std::error::Error::source(status).is_none() {
+        return cause;
+    }
+
+    format!("the connection to {address} failed: {cause}")
+}
+
 /// Returns a readable message for a failed call. tonic nests the real cause one or two errors deep.
 pub(crate) fn describe_status(status: &tonic::Status) -> String {
     let mut text = status.message().to_owned();

@@ -331,8 +331,11 @@ impl Sender {
 
         let was_up = self.streams.remove(&node).is_some_and(|stream| stream.up);
         tracing::debug!(%node, reason, was_up, "produce stream ended");
-        let reason = format!("broker {node}: {reason}");
         let view = self.cluster.view();
+        let reason = match view.brokers.get(&node) {
+            Some(address) => format!("broker {node} at {address}: {reason}"),
+            None => format!("broker {node}: {reason}"),
+        };
 
         for index in 0..self.lanes.len() {
             let entry = &mut self.lanes[index];

@@ -5,6 +5,7 @@
 
 use crate::support::failure::{Code, failure};
 use crate::support::global_options::GlobalOptions;
+use crate::support::snapshot::take_snapshot;
 
 use futures_util::FutureExt;
 use raftline_client::{Admin, AdminError, StartAt, TopicPartition};
@@ -100,6 +101,28 @@ impl Source {
     }
 }
 
+/// Describes the first broker that does not answer, with the address that it advertises.
+async fn silence(admin: &Admin) -> String {
+    let until = Instant::now() + SILENCE_WAIT;
+    let snapshot = tokio::time::timeout_at(until + SILENCE_WAIT, take_snapshot(admin, until)).await;
+
+    if let Ok(Ok(snapshot)) = snapshot {
+        for broker in &snapshot.metadata.brokers {
+            if snapshot.nodes.get(&broker.node).is_some_and(Result::is_err) {
+                return format!(
+                    "no answer from broker {} at {}",
+                    broker.node, broker.grpc_address
+                );
+            }
+        }
+    }
+
+    "no answer from the brokers".to_owned()
+}
+
+/// The time for which a command that has timed out still looks for the broker to blame.
+const SILENCE_WAIT: Duration = Duration::from_millis(400);
+
 /// Waits while no record arrives, and returns an error if the brokers in `source` stay unreachable for `--timeout`,
 /// counted from `since`. It starts probing them after half of that time. The caller drops this future when a record
 /// arrives, and creates a new one.
@@ -132,7 +155,7 @@ pub async fn wait_until_unreachable(
                 continue;
             }
             Ok(Err(failure)) => failure,
-            Err(_) => "no answer from the brokers".to_owned(),
+            Err(_) => Box::pin(silence(admin)).await,
         };
 
         return failure!(

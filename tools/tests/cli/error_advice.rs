@@ -213,3 +213,21 @@ fn delete_records_advises_no_config_change_that_would_be_rejected() {
     }
     broker.ok(&["table", "delete", "kv", "KEY"], b"");
 }
+
+#[test]
+fn a_connection_error_names_the_advertised_address() {
+    let mut broker = stopped();
+    let elsewhere = Broker::unstarted();
+    broker.start_no_wait(&["--advertise-grpc", &elsewhere.address]);
+
+    for line in ["produce t", "consume t", "cluster health"] {
+        raftline_wait::eventually(line, || {
+            let args: Vec<_> = line.split(' ').chain(["--timeout", "2"]).collect();
+            let output = broker.run(&args, RECORDS);
+            let printed = [output.stdout, output.stderr].concat();
+            let text = String::from_utf8_lossy(&printed).into_owned();
+
+            text.contains(&elsewhere.address).then_some(()).ok_or(text)
+        });
+    }
+}
