@@ -9,7 +9,7 @@ use crate::support::progress::Progress;
 use crate::support::snapshot::take_snapshot;
 use crate::support::{clock, output, time};
 use futures_util::FutureExt as _;
-use futures_util::future::BoxFuture;
+use futures_util::future::LocalBoxFuture;
 use raftline_client::{Admin, AdminError, LinkCallError};
 use raftline_proto::link_api::{self as pb, LinkState, PartitionState, TopicPhase};
 use serde_json::json;
@@ -98,7 +98,7 @@ impl<'a> Monitor<'a> {
     }
 
     /// Observes the link after a pause. Retries after a timeout, as long as any broker answers.
-    async fn next(&mut self, note: &(dyn Fn(&str) + Sync)) -> anyhow::Result<Observation> {
+    async fn next(&mut self, note: &dyn Fn(&str)) -> anyhow::Result<Observation> {
         loop {
             sleep(PAUSE).await;
 
@@ -112,7 +112,7 @@ impl<'a> Monitor<'a> {
         }
     }
 
-    fn observe(&mut self) -> BoxFuture<'_, Result<Observation, LinkCallError>> {
+    fn observe(&mut self) -> LocalBoxFuture<'_, Result<Observation, LinkCallError>> {
         async move {
             let elapsed = self.began.elapsed();
             let described = status::fetch(&self.admin.link_calls(), self.selection).await?;
@@ -128,7 +128,7 @@ impl<'a> Monitor<'a> {
                 elapsed,
             })
         }
-        .boxed()
+        .boxed_local()
     }
 }
 

@@ -12,8 +12,8 @@ pub(super) fn of_topics(values: &[String]) -> Vec<String> {
     for pattern in &patterns {
         if let Some(prefix) = wildcard_prefix(pattern) {
             output::note(&format!(
-                "warning: '{pattern}' is a regular expression, in which * repeats the previous character. For all \
-                 names that begin with {prefix}, write '{prefix}.*'"
+                "warning: '{pattern}' is a regular expression, in which * repeats the previous character. To match \
+                 any ending, write '{prefix}.*'"
             ));
         }
     }
