@@ -6,7 +6,8 @@ const READING_COMMANDS: &str = "alerts bindings change check clients completions
     test top unhealthy watch";
 
 /// The other commands that change nothing. Their last words also name commands that do.
-const READING_PATHS: [&str; 3] = [
+const READING_PATHS: [&str; 4] = [
+    "raftline backup restore",
     "raftline generate config",
     "raftline link verify",
     "raftline log verify",
