@@ -187,7 +187,7 @@ pub enum ConfigError {
     Unreadable { path: PathBuf, reason: String },
     /// The configuration file sets an unknown key.
     #[error(
-        "unknown key `{name}` in {}: {}`raftlined --print-config` lists every key",
+        "unknown key `{name}` in {}: {}`raftline broker --print-config` lists every key",
         path.display(),
         nearest.map_or(String::new(), |nearest| format!("did you mean `{nearest}`? "))
     )]

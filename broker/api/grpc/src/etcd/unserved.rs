@@ -65,7 +65,7 @@ const REPLACEMENTS: &[Replacement] = &[
     Replacement {
         grpc: "Auth/AuthDisable",
         json: "auth/disable",
-        advice: "start `raftlined` without sasl in its --etcd flag",
+        advice: "start the broker without sasl in its --etcd flag",
     },
     Replacement {
         grpc: "Cluster/MemberAdd",
