@@ -1,4 +1,4 @@
-//! The console's routes for backups, links, findings and the history of a group's lag.
+//! The console's routes for backups, links, Avro dates and the history of a group's lag.
 
 use crate::common::bucket::{Bucket, TIERED};
 use crate::common::{Broker, console_request, eventually_contains};
@@ -72,6 +72,7 @@ fn the_console_takes_a_backup_and_restores_a_topic() {
         let order = json!({ "backup": backup["id"], "new_name": "copy", "with_groups": false, "dry_run": dry_run });
         let plan = request(&broker, "PUT", "restore?name=orders", &order);
         assert_eq!(plan["topic"], "copy", "{plan}");
+        assert_eq!(plan["backup"], backup["id"]);
     }
 
     get_until(&broker, "restore?name=copy", "/done", &json!(true));
@@ -131,6 +132,27 @@ fn the_console_pauses_verifies_and_promotes_a_link() {
         put_until(&target, view, &order, "/state", &json!(state));
     }
     get_until(&target, "topic?name=orders", "/may_write", &json!(true));
+}
+
+#[test]
+fn avro_dates_are_readable_and_a_template_keeps_the_order_of_fields() {
+    let broker = Broker::start();
+    let file = broker.data().join("order.avsc");
+    let schema = r#"{"type":"record","name":"Order","fields":[{"name":"id","type":"long"},
+        {"name":"due","type":{"type":"int","logicalType":"date"}}]}"#;
+    std::fs::write(&file, schema).unwrap();
+
+    broker.line(&format!("schema register order {}", file.display()));
+    broker.line("topic create orders -p 1");
+    let order = br#"{"id":7,"due":20822}"#;
+    broker.ok(&["produce", "orders", "--schema", "order"], order);
+
+    let view = "messages?name=orders&ranges=0:0:1";
+    let readable = json!(r#"{"id":7,"due":"2027-01-04"}"#);
+    get_until(&broker, view, "/rows/0/shown_value/readable", &readable);
+
+    let template = json!(r#"{"id":0,"due":"1970-01-01"}"#);
+    get_until(&broker, "template?number=1", "/text", &template);
 }
 
 #[test]

@@ -195,6 +195,18 @@ impl Codec {
         self.decode_in(data, Style::TimeTexts)
     }
 
+    /// Displays Avro bytes that start with this schema's id, with dates and times as text. Returns `None` for another
+    /// language, and for invalid data.
+    #[must_use]
+    pub fn display_with_readable_times(&self, bytes: &[u8]) -> Option<String> {
+        if self.language() != Language::Avro {
+            return None;
+        }
+
+        let (_, data) = framing::split(bytes)?;
+        String::from_utf8(self.decode_with_readable_times(data).ok()?).ok()
+    }
+
     fn decode_in(&self, data: &[u8], style: Style) -> Result<Vec<u8>, CodecError> {
         let text = match &self.kind {
             Kind::Avro(schema) => avro_reader::read(schema, data, style).map(|(text, _)| text),

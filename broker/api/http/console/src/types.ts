@@ -588,7 +588,11 @@ export type ResetPlan = { rows: Array<PlannedOffset>, };
 
 export type RestoreOrder = { backup: string, new_name: string, with_groups: boolean, dry_run: boolean, };
 
-export type RestorePlan = { topic: string, warnings: Array<string>, };
+export type RestorePlan = { topic: string, backup: string,
+/**
+ * The time of the backup.
+ */
+time: number, warnings: Array<string>, };
 
 export type RestoreProgress = { backup: string, done: boolean, offsets_done: number, offsets_total: number, errors: Array<string>, losses: Array<string>, };
 
@@ -661,7 +665,11 @@ export type ShareSummary = { rows: Array<SharePartition>, total: number, members
 /**
  * A key or value as it is displayed. JSON stays text, so that the browser cannot round its numbers.
  */
-export type ShownPart = { text: string, format: string, schema_id: number | null,
+export type ShownPart = { text: string,
+/**
+ * The text with Avro's dates and times in ISO 8601, if it has any.
+ */
+readable: string | null, format: string, schema_id: number | null,
 /**
  * The Protobuf message type.
  */

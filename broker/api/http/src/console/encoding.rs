@@ -85,6 +85,13 @@ pub(super) async fn template(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
             .template(message.as_deref())
             .map_err(|error| invalid(error.to_string()))?;
 
+        // A decoded Avro value has the schema's order of fields, as in the list of messages.
+        let encoded = codec.encode_bounded(text.as_bytes(), message.as_deref());
+        let decoded = encoded
+            .ok()
+            .and_then(|bytes| codec.display_with_readable_times(&bytes));
+        let text = decoded.unwrap_or(text);
+
         Ok(json_text(&SchemaTemplate { id, messages, text }))
     })
     .await?

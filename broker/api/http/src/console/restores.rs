@@ -21,6 +21,9 @@ pub(super) struct RestoreOrder {
 #[cfg_attr(test, derive(ts_rs::TS))]
 pub(super) struct RestorePlan {
     topic: String,
+    backup: String,
+    /// The time of the backup.
+    time: i64,
     warnings: Vec<String>,
 }
 
@@ -51,8 +54,11 @@ pub(super) async fn start(
     };
     let started = viewer.call(RestoreTopic(request)).await?;
 
+    let backup = started.backup.unwrap_or_default();
     Ok(Json(RestorePlan {
         topic: started.topic,
+        backup: backup.id,
+        time: backup.time_ms,
         warnings: started.warnings,
     }))
 }

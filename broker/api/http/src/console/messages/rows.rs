@@ -33,6 +33,8 @@ pub(super) struct MessageRow {
 #[cfg_attr(test, derive(ts_rs::TS))]
 pub(super) struct ShownPart {
     text: String,
+    /// The text with Avro's dates and times in ISO 8601, if it has any.
+    readable: Option<String>,
     format: &'static str,
     schema_id: Option<u32>,
     /// The Protobuf message type.
@@ -184,6 +186,20 @@ impl<'a> Selector<'a> {
             .or_else(|| part.error.as_ref().map(ToString::to_string))
     }
 
+    fn with_readable_times(&self, part: &Decoded<'_>, bytes_max: usize) -> Option<String> {
+        if part.text.len() > bytes_max {
+            return None;
+        }
+
+        let codec = self.codecs.get(&part.schema_id?)?;
+        let text = codec.display_with_readable_times(part.bytes)?;
+        if text.len() > bytes_max || text == *part.text {
+            return None;
+        }
+
+        Some(text)
+    }
+
     fn row(
         &self,
         partition: usize,
@@ -211,6 +227,7 @@ impl<'a> Selector<'a> {
 
         let mut show = |part: &Decoded<'_>, format: Format, bytes_max: usize| ShownPart {
             text: shorten(&part.text, part.bytes, bytes_max),
+            readable: self.with_readable_times(part, bytes_max),
             format: part.format.name(),
             schema_id: part.schema_id,
             message: part.message.clone(),
@@ -255,7 +272,7 @@ impl MessageRow {
             .shown_key
             .iter()
             .chain(&self.shown_value)
-            .map(|part| &part.text);
+            .flat_map(|part| part.readable.iter().chain([&part.text]));
         let headers = self
             .shown_headers
             .iter()
