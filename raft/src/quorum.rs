@@ -19,6 +19,12 @@ pub(crate) fn majority_reached<T: Copy + Default + Ord>(
 
 /// Returns the highest value that a majority of `voters` has reached.
 fn median<T: Copy + Default + Ord>(voters: &[NodeId], reached: &mut impl FnMut(NodeId) -> T) -> T {
+    // Most groups have three voters, whose median needs no sort.
+    if let [first, second, third] = *voters {
+        let (first, second, third) = (reached(first), reached(second), reached(third));
+        return first.min(second).max(first.max(second).min(third));
+    }
+
     let count = voters.len();
     if count == 0 {
         return T::default();
@@ -75,7 +81,16 @@ mod tests {
         check(&[], 0);
         check(&[7], 7);
         check(&[7, 3], 3);
-        check(&[7, 3, 5], 5);
+        for order in [
+            [3, 5, 7],
+            [3, 7, 5],
+            [5, 3, 7],
+            [5, 7, 3],
+            [7, 3, 5],
+            [7, 5, 3],
+        ] {
+            check(&order, 5);
+        }
         check(&[9, 9, 1, 1], 1);
         check(&[9, 9, 9, 1], 9);
         check(&[1, 2, 3, 4, 5], 3);

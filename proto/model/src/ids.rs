@@ -262,8 +262,9 @@ impl Membership {
 
     /// Returns whether `node` is a current or outgoing voter.
     #[must_use]
+    #[inline]
     pub fn is_voter(&self, node: NodeId) -> bool {
-        self.voters.binary_search(&node).is_ok() || self.outgoing.binary_search(&node).is_ok()
+        self.voters.contains(&node) || self.outgoing.contains(&node)
     }
 
     /// Returns the voters that store records, ignoring `outgoing`.

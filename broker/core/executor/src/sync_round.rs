@@ -61,12 +61,16 @@ impl<D: Disk> SyncRound<D> {
         }
 
         let journal = self.journal.take()?;
-        let logs = self
-            .logs
-            .extract_if(.., |(_, ticket)| ticket.is_journaled());
+
+        // Usually most logs are journaled, so those stay in their list and the others are copied.
+        let mut logs = std::mem::take(&mut self.logs);
+        self.logs = logs
+            .extract_if(.., |(_, ticket)| !ticket.is_journaled())
+            .collect();
+
         Some(Self {
             disk: self.disk.clone(),
-            logs: logs.collect(),
+            logs,
             state: None,
             journal: Some(journal),
             number: 0,

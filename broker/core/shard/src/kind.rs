@@ -148,6 +148,7 @@ impl GroupKind {
 
     /// Acknowledges the writes that have now reached the durability that they asked for, on the local disk or on
     /// followers. Runs after the Raft outputs of each event are processed.
+    #[inline]
     pub fn settled<P>(&mut self, context: &mut Context<'_, '_, P>) {
         match self {
             Self::Partition(partition) => partition.acknowledge_held(context),

@@ -350,29 +350,39 @@ impl Partition {
     /// Acknowledges the produce requests that do not wait for a commit, once a majority has their batch in memory or
     /// the leader has fsynced it, as each one requested. Comparing indexes without terms is enough, because only a
     /// leader has such requests and its log is never truncated.
+    #[inline]
     pub fn acknowledge_held<P>(&mut self, context: &mut Context<'_, '_, P>) {
-        if !(self.memory.is_empty() && self.leader.is_empty())
-            && let Ok((status, _, effects)) = context.read_access()
-            && status.leads()
-        {
-            for (parking, through) in [
-                (&mut self.memory, self.received),
-                (&mut self.leader, status.durable),
-            ] {
-                while let Some(Parked {
-                    request,
-                    entry,
-                    value: what,
-                    ..
-                }) = parking.take_through(through)
-                {
-                    effects.push(acknowledge(request, entry, what, &status));
-                }
-            }
+        if !(self.memory.is_empty() && self.leader.is_empty()) {
+            self.acknowledge_reached(context);
         }
 
         if self.memory.is_empty() {
             context.want_acks(AckWanted::Durable);
+        }
+    }
+
+    /// Not inlined, because the caller runs after every event and rarely finds such a request.
+    #[inline(never)]
+    fn acknowledge_reached<P>(&mut self, context: &mut Context<'_, '_, P>) {
+        let Ok((status, _, effects)) = context.read_access() else {
+            return;
+        };
+        if !status.leads() {
+            return;
+        }
+
+        for (parking, through) in [
+            (&mut self.memory, self.received),
+            (&mut self.leader, status.durable),
+        ] {
+            while let Some(parked) = parking.take_through(through) {
+                effects.push(acknowledge(
+                    parked.request,
+                    parked.entry,
+                    parked.value,
+                    &status,
+                ));
+            }
         }
     }
 
