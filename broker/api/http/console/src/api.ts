@@ -68,9 +68,14 @@ export function useView<Data>(view: string, query: Query = {}, pollMs?: number):
 
 /** Returns an error's text as a sentence. */
 export function messageOf(error: unknown): string {
-  const text = error instanceof Error ? error.message : String(error);
+  return sentenceOf(error instanceof Error ? error.message : String(error));
+}
+
+export function sentenceOf(text: string): string {
   // A message may start with a name, whose case must not change.
-  return /^(the|there|this|nothing|an?|no|too|only|one) /.test(text) ? text.charAt(0).toUpperCase() + text.slice(1) : text;
+  return /^(the|there|this|nothing|an?|no|too|only|one|its|broker|link|cannot|uploads) /.test(text)
+    ? text.charAt(0).toUpperCase() + text.slice(1)
+    : text;
 }
 
 /** Waits for a time, a call of `refreshViews`, or the signal. Continues to wait while the tab is hidden. */

@@ -4,6 +4,9 @@ import type { MessageRow, ShownPart } from "./types";
 
 export const isJson = (part: ShownPart): boolean => ["json", "schema", "internal"].includes(part.format);
 
+/** Returns a part's text for reading, in which Avro's dates and times are not numbers. */
+export const textOf = (part: ShownPart): string => part.readable ?? part.text;
+
 /** Splits a list of paths at the commas outside quoted names. */
 export function fieldList(text = ""): string[] {
   const paths = text.match(/(?:\[\s*(["'])(?:\\.|(?!\1)[^\\])*\1|[^,])+/g) ?? [];
@@ -28,10 +31,11 @@ export function fieldOf(row: MessageRow, path: string): string | null | undefine
   if (root === "headers") return row.shown_headers.findLast(([name]) => name === names.join("."))?.[1];
 
   const part = root === "key" ? row.shown_key : row.shown_value;
-  if (!part || !names.length) return part?.text;
+  if (!part) return undefined;
+  if (!names.length) return textOf(part);
   if (!isJson(part)) return undefined;
 
-  const json = names.reduce<string | undefined>((outer, name) => outer && members(outer).get(name), part.text);
+  const json = names.reduce<string | undefined>((outer, name) => outer && members(outer).get(name), textOf(part));
   return json?.startsWith('"') ? (JSON.parse(json) as string) : json;
 }
 

@@ -27,6 +27,9 @@ export function duration(ms: Amount): string {
   return unit ? plural(Number((ms / unit[1]).toFixed(ms < 10 * unit[1] ? 1 : 0)), unit[0]) : `${Number(ms.toFixed(2))} ms`;
 }
 
+/** Says how long before `now` a time was, such as "5 minutes ago". */
+export const ago = (ms: number, now = Date.now()): string => (now - ms < 1000 ? "just now" : `${duration(now - ms)} ago`);
+
 /** Formats a time in the browser's time zone. */
 export function localTime(ms: number): string {
   const shifted = new Date(ms - new Date(ms).getTimezoneOffset() * 60_000);

@@ -1,56 +1,15 @@
 // The console's frame: navigation, login and notices. Each module in pages/ renders one section.
 
-import { type ComponentType, render } from "preact";
+import { render } from "preact";
 import { useEffect, useErrorBoundary, useLayoutEffect, useState } from "preact/hooks";
 import { loadSession, messageOf, send, session } from "./api";
 import { fromText, toBase64 } from "./bytes";
+import { Finder } from "./components/finder";
 import { Form, type Values } from "./components/forms";
-import { Heading, href, Input, type PageProps, type Parent, Problem } from "./components/parts";
-import { Acls } from "./pages/acls";
-import { Backup, Backups, Bucket } from "./pages/backups";
-import { Balancer } from "./pages/balancer";
-import { Broker, Brokers } from "./pages/brokers";
-import { Overview } from "./pages/cluster";
-import { BrokerConfigs } from "./pages/configs";
-import { Group, Groups } from "./pages/groups";
-import { ClusterLink, ClusterLinks } from "./pages/links";
-import { Audit } from "./pages/messages";
-import { Subject, Subjects } from "./pages/schemas";
-import { Quotas, Users } from "./pages/security";
-import { ShareGroup, ShareGroups } from "./pages/shares";
-import { KeyValueTable, Tables } from "./pages/tables";
-import { Topic, Topics } from "./pages/topics";
-import { Transaction, Transactions } from "./pages/transactions";
-
-interface Section {
-  label: string;
-  /** The page at `#/SECTION`. */
-  All: ComponentType;
-  /** The page at `#/SECTION/NAME/TAB`. */
-  One?: ComponentType<PageProps>;
-  /** Whether the navigation leaves a gap above this section. */
-  startsGroup?: boolean;
-}
-
-const SECTIONS = new Map<string, Section>([
-  ["overview", { label: "Overview", All: Overview }],
-  ["brokers", { label: "Brokers", All: Brokers, One: Broker }],
-  ["balancer", { label: "Balancer", All: Balancer }],
-  ["links", { label: "Links", All: ClusterLinks, One: ClusterLink }],
-  ["bucket", { label: "Bucket", All: Bucket }],
-  ["backups", { label: "Backups", All: Backups, One: Backup }],
-  ["topics", { label: "Topics", All: Topics, One: Topic, startsGroup: true }],
-  ["groups", { label: "Consumer groups", All: Groups, One: Group }],
-  ["shares", { label: "Share groups", All: ShareGroups, One: ShareGroup }],
-  ["transactions", { label: "Transactions", All: Transactions, One: Transaction }],
-  ["schemas", { label: "Schemas", All: Subjects, One: Subject }],
-  ["tables", { label: "Tables", All: Tables, One: KeyValueTable }],
-  ["users", { label: "Users", All: Users, startsGroup: true }],
-  ["acls", { label: "ACLs", All: Acls }],
-  ["quotas", { label: "Quotas", All: Quotas }],
-  ["audit", { label: "Audit log", All: Audit }],
-  ["configs", { label: "Broker configs", All: BrokerConfigs, startsGroup: true }],
-]);
+import { Navigation, SectionTabs } from "./components/navigation";
+import { BelowHeading, Heading, href, Input, type Parent, Problem } from "./components/parts";
+import { Broker } from "./pages/brokers";
+import { SECTIONS } from "./sections";
 
 function Console() {
   const [hash, setHash] = useState(location.hash);
@@ -79,6 +38,7 @@ function Console() {
     setMenuOpen(false);
   }, [title, key, loads]);
 
+  const hasPages = loads > 0 && !session.needs_login;
   const logOut = () => void send("DELETE", "session").then(reload, reload);
   return (
     <>
@@ -90,20 +50,8 @@ function Console() {
             Menu
           </button>
         </div>
-        <nav aria-label="Pages">
-          {loads > 0 &&
-            !session.needs_login &&
-            [...SECTIONS].map(([section, it]) => (
-              <a
-                key={section}
-                href={href(section)}
-                class={it.startsGroup ? "gap" : undefined}
-                aria-current={section === key ? "page" : undefined}
-              >
-                {it.label}
-              </a>
-            ))}
-        </nav>
+        {hasPages && <Finder />}
+        <nav aria-label="Pages">{hasPages && <Navigation current={key} />}</nav>
         <div id="who">
           {session.cluster && (
             <p>
@@ -128,7 +76,15 @@ function Console() {
         <Problem text={error} />
         {loads > 0 && (
           <Boundary key={`${loads}/${key}/${name}`}>
-            {logsIn ? <Login onDone={reload} /> : name && One ? <One name={name} tab={tab} /> : <All />}
+            {logsIn ? (
+              <Login onDone={reload} />
+            ) : name && One ? (
+              <One name={name} tab={tab} />
+            ) : (
+              <BelowHeading.Provider value={<SectionTabs current={key} />}>
+                <All />
+              </BelowHeading.Provider>
+            )}
           </Boundary>
         )}
         <Notice />

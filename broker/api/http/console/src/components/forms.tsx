@@ -1,7 +1,7 @@
 // Forms, and the dialogs in which users enter and confirm actions.
 
 import type { ComponentChildren } from "preact";
-import { useId, useLayoutEffect, useRef, useState } from "preact/hooks";
+import { useEffect, useId, useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
 import { messageOf, refreshViews } from "../api";
 import { notify, type Parent, Problem } from "./parts";
 
@@ -63,6 +63,8 @@ interface DialogProps extends Parent, Closable {
   submit: Submit;
   /** The label of the submit button. */
   confirm: string;
+  /** The label of the button that closes the dialog. */
+  dismissal?: string;
   isDestructive?: boolean;
   isDisabled?: boolean;
   moreButtons?: ComponentChildren;
@@ -73,6 +75,7 @@ export function Dialog({
   title,
   submit,
   confirm,
+  dismissal = "Cancel",
   isDestructive,
   isDisabled,
   moreButtons,
@@ -87,7 +90,7 @@ export function Dialog({
   const buttons = (
     <>
       <button type="button" onClick={dismiss}>
-        Cancel
+        {dismissal}
       </button>
       {moreButtons}
       <button class={isDestructive ? "destructive" : "primary"} disabled={isDisabled}>
@@ -103,6 +106,14 @@ export function Dialog({
       </Form>
     </dialog>
   );
+}
+
+/** Returns a signal that ends a dialog's work when the dialog closes. */
+export function useClosing(): AbortSignal {
+  const controller = useMemo(() => new AbortController(), []);
+  useEffect(() => () => controller.abort(), []);
+
+  return controller.signal;
 }
 
 interface OpenerProps {

@@ -1,7 +1,7 @@
 // Small components that all pages use.
 
-import type { ComponentChildren, JSX } from "preact";
-import { useId } from "preact/hooks";
+import { type ComponentChildren, createContext, type JSX } from "preact";
+import { useContext, useId } from "preact/hooks";
 import type { View } from "../api";
 import { localTime, NONE, zonedTime } from "../format";
 
@@ -28,7 +28,7 @@ export function notify(text: string): void {
 
 export const LinkTo = ({ section, name }: { section: string; name: string }) => <a href={href(section, name)}>{name}</a>;
 
-export const Badge = ({ kind, children }: Parent & { kind?: "good" | "warn" | "bad" }) => (
+export const Badge = ({ kind, children }: Parent & { kind?: "good" | "warn" | "bad" | "info" }) => (
   <span class={`badge ${kind ?? ""}`}>{children}</span>
 );
 
@@ -48,29 +48,51 @@ export const Status = ({ view }: { view: View<unknown> }) =>
 export const Time = ({ ms }: { ms: number | null }) =>
   ms == null ? <>{NONE}</> : <time title={new Date(ms).toJSON()}>{localTime(ms)}</time>;
 
+/** Shows only the time of day for today, and otherwise omits the milliseconds. */
+export function ShortTime({ ms }: { ms: number }) {
+  const text = localTime(ms);
+  const isToday = text.startsWith(localTime(Date.now()).slice(0, 10));
+
+  return <time title={new Date(ms).toJSON()}>{isToday ? text.slice(11) : text.slice(0, 19)}</time>;
+}
+
 export const ZonedTime = ({ ms }: { ms: number | null }) =>
   ms == null ? <>{NONE}</> : <time title={new Date(ms).toJSON()}>{zonedTime(ms)}</time>;
 
+/** The content that follows a page's heading, such as the tabs of related sections. */
+export const BelowHeading = createContext<ComponentChildren>(null);
+
+interface HeadingProps extends Parent {
+  title: string;
+  parent?: [label: string, section: string];
+  badges?: ComponentChildren;
+}
+
 /** A page's title, with its actions as children. */
-export function Heading({ title, parent, children }: Parent & { title: string; parent?: [label: string, section: string] }) {
+export function Heading({ title, parent, badges, children }: HeadingProps) {
   return (
-    <div class="heading">
-      <div>
-        {parent && (
-          <a class="parent" href={href(parent[1])}>
-            ‹ {parent[0]}
-          </a>
-        )}
-        <h1 tabIndex={-1}>{title}</h1>
+    <>
+      <div class="heading">
+        <div class="title">
+          {parent && (
+            <a class="parent" href={href(parent[1])}>
+              {parent[0]}
+            </a>
+          )}
+          <h1 tabIndex={-1}>{title}</h1>
+          {badges}
+        </div>
+        <div class="actions">{children}</div>
       </div>
-      <div class="actions">{children}</div>
-    </div>
+      {useContext(BelowHeading)}
+    </>
   );
 }
 
-export function Facts({ facts }: { facts: Record<string, ComponentChildren> }) {
+/** `isInline` puts the facts on one line, for a page whose list needs the height. */
+export function Facts({ facts, isInline }: { facts: Record<string, ComponentChildren>; isInline?: boolean }) {
   return (
-    <dl class="facts">
+    <dl class={isInline ? "facts inline" : "facts"}>
       {Object.entries(facts).map(([label, value]) => (
         <div key={label}>
           <dt>{label}</dt>

@@ -124,7 +124,7 @@ interface ListProps<Row, Extra> extends Pick<TableProps<Row>, "label" | "rowKey"
   filter?: string;
   columns: TableProps<Row>["columns"] | ((data: Extra) => TableProps<Row>["columns"]);
   /** Renders the view's other fields above the list. */
-  above?: (data: Extra | undefined) => ComponentChildren;
+  above?: (data: (Listing<Row> & Extra) | undefined) => ComponentChildren;
 }
 
 /** A live list of any length. */

@@ -2,10 +2,13 @@
 
 import { useMemo } from "preact/hooks";
 import { useView } from "../api";
+import { backupCauses, causesOf, groupCauses } from "../causes";
 import { Chart } from "../components/chart";
+import { CauseList } from "../components/findings";
 import { Facts, Heading, href, Note, notify, Status } from "../components/parts";
-import { bytes, compact, count, duration } from "../format";
-import type { BrokerHistory, ClusterOverview, HistorySample, Listing } from "../types";
+import { Verdict } from "../components/verdict";
+import { bytes, compact, count, duration, plural } from "../format";
+import type { BackupStatus, BrokerHistory, ClusterOverview, GroupHistory, HistorySample, Listing } from "../types";
 
 export function Overview() {
   const view = useView<ClusterOverview>("overview");
@@ -20,18 +23,9 @@ export function Overview() {
     <>
       <Heading title="Overview" />
       <Status view={view} />
-      <div role="status">
-        {cluster && (
-          <div class={`note ${cluster.healthy ? "good" : "bad"}`}>
-            <b>{cluster.sentence}</b>
-            {[...cluster.problems, ...cluster.warnings].map((line) => (
-              <p key={line}>{line}</p>
-            ))}
-          </div>
-        )}
-      </div>
       {cluster && (
         <>
+          <Health cluster={cluster} />
           <Facts
             facts={{
               Brokers: brokers,
@@ -46,6 +40,31 @@ export function Overview() {
           <History />
         </>
       )}
+    </>
+  );
+}
+
+/** The findings of the health check, and the failing backups and stuck groups that it does not look for. */
+function Health({ cluster: { healthy, sentence, findings } }: { cluster: ClusterOverview }) {
+  const backups = useView<Partial<BackupStatus>>("backup-status", {}, 10_000);
+  const groups = useView<Listing<GroupHistory>>("lagging-groups", {}, 10_000);
+  const causes = [...causesOf(findings), ...backupCauses(backups.data, findings), ...groupCauses(groups.data?.rows ?? [])];
+
+  // The page must not look green while the warnings are still loading.
+  const isLoading = healthy && !causes.length && [backups, groups].some((it) => !it.data && !it.error);
+
+  return (
+    <>
+      <div role="status">
+        {healthy && causes.length ? (
+          <Verdict tone="warn" title={`${plural(causes.length, "warning needs", "warnings need")} attention.`}>
+            Every broker is up, and every partition has a leader and all its replicas.
+          </Verdict>
+        ) : (
+          !isLoading && <Verdict tone={healthy ? "good" : "bad"} title={sentence} />
+        )}
+      </div>
+      <CauseList causes={causes} />
     </>
   );
 }

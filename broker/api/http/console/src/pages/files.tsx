@@ -1,9 +1,10 @@
 // Exports messages to a file, and produces the records of such a file.
 
-import { useEffect, useMemo, useState } from "preact/hooks";
+import { useState } from "preact/hooks";
 import { messageOf, send } from "../api";
-import { Action, type Closable, Dialog, type Values } from "../components/forms";
+import { Action, type Closable, Dialog, useClosing, type Values } from "../components/forms";
 import { Checkbox, Input, Select } from "../components/parts";
+import { textOf } from "../fields";
 import { count, plural } from "../format";
 import type { Scan } from "../scan";
 import type { FileLines, MessageRow, NewBatch, ParsedLine, RecordContent } from "../types";
@@ -33,11 +34,10 @@ export function Export({ scan, rows }: { scan: Scan; rows: MessageRow[] }) {
 export function ImportDialog({ name, partitions, close }: Closable & { name: string; partitions: number }) {
   const [file, setFile] = useState<File>();
   const [progress, setProgress] = useState("");
-  const closing = useMemo(() => new AbortController(), []);
-  useEffect(() => () => closing.abort(), []);
+  const closing = useClosing();
 
   async function submit(values: Values) {
-    const lines = await parse(name, file!, closing.signal);
+    const lines = await parse(name, file!, closing);
     const byPartition = Array.from({ length: partitions }, (): RecordContent[] => []);
     for (const { partition, content } of lines) {
       const records = byPartition[(values("partitions") ? partition : null) ?? partitionFor(content.key, partitions)];
@@ -49,15 +49,14 @@ export function ImportDialog({ name, partitions, close }: Closable & { name: str
     try {
       for (const [partition, all] of byPartition.entries()) {
         for (const records of chunks(all)) {
-          closing.signal.throwIfAborted();
+          closing.throwIfAborted();
           await send("PUT", "batch", { name }, { partition, records } satisfies NewBatch);
           produced += records.length;
           setProgress(`Produced ${count(produced)} of ${count(lines.length)}.`);
         }
       }
     } catch (error) {
-      if (!closing.signal.aborted)
-        throw new Error(`Stopped after ${plural(produced, "record")}. ${messageOf(error)}`, { cause: error });
+      if (!closing.aborted) throw new Error(`Stopped after ${plural(produced, "record")}. ${messageOf(error)}`, { cause: error });
     } finally {
       dispatchEvent(new Event("records-changed"));
     }
@@ -99,8 +98,8 @@ function csvLine(row: MessageRow): string {
     row.partition,
     row.offset,
     row.time,
-    row.shown_key?.text,
-    row.shown_value?.text,
+    row.shown_key && textOf(row.shown_key),
+    row.shown_value && textOf(row.shown_value),
     JSON.stringify(row.shown_headers),
     !row.line,
   ];

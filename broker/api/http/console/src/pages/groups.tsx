@@ -1,18 +1,16 @@
 // Consumer groups: their members and lag, offset resets and deletion.
 
 import { useRef, useState } from "preact/hooks";
-import { get, send, session } from "../api";
+import { get, type Listing, send, session } from "../api";
 import { Action, type Closable, Dialog, Opener, type Values } from "../components/forms";
-import { Lag, LagNote } from "../components/lag";
-import { Badge, Facts, Heading, Input, LinkTo, navigate, Note, type PageProps, Select } from "../components/parts";
+import { GroupState } from "../components/group-state";
+import { Lag } from "../components/lag";
+import { Heading, Input, LinkTo, navigate, Note, type PageProps, Select } from "../components/parts";
 import { HiddenNote } from "../components/permission";
 import { List, PAGE_ROWS, Pager, Table } from "../components/table";
 import { count, plural } from "../format";
 import type { GroupListFacts, GroupPartition, GroupRow, GroupSummary, NewOffsets, PlannedOffset, ResetPlan } from "../types";
-
-export const GroupState = ({ state }: { state: string }) => (
-  <Badge kind={state === "Stable" ? "good" : state === "Empty" ? undefined : "warn"}>{state}</Badge>
-);
+import { GroupLag } from "./group-lag";
 
 export function Groups() {
   return (
@@ -51,7 +49,7 @@ export function Group({ name }: PageProps) {
     navigate("groups");
     return `Deleted group ${name}.`;
   }
-  const summary = (group?: GroupSummary) => (
+  const summary = (group?: GroupSummary & Listing<GroupPartition>) => (
     <>
       <Heading title={name} parent={["Consumer groups", "groups"]}>
         {group?.may_reset && (
@@ -69,15 +67,7 @@ export function Group({ name }: PageProps) {
       </Heading>
       {group && (
         <>
-          <Facts
-            facts={{
-              State: <GroupState state={group.state} />,
-              Members: group.members.length,
-              Topics: group.topics.length,
-              Lag: <Lag records={group.lag} gap={group.lag_gap} />,
-            }}
-          />
-          <LagNote gap={group.lag_gap} />
+          <GroupLag name={name} group={group} />
           {group.members.length > 0 && <h2>Members</h2>}
           <Table
             label="Members"

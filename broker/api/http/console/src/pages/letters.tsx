@@ -1,14 +1,18 @@
 // The letters of a dead-letter topic, and the redrive of chosen ones.
 
-import { useState } from "preact/hooks";
-import { send, useView } from "../api";
+import type { ComponentChildren } from "preact";
+import { useEffect, useMemo, useState } from "preact/hooks";
+import { useAddress } from "../address";
+import { get, send, useView } from "../api";
+import { readableBase64 } from "../bytes";
 import { Action } from "../components/forms";
-import { Badge, Checkbox, href, Note, Status, Time } from "../components/parts";
+import { Badge, Checkbox, href, Note, Status } from "../components/parts";
 import { Hidden } from "../components/permission";
-import { Stored } from "../components/stored";
-import { type Column, Table } from "../components/table";
+import { PAGE_ROWS } from "../components/table";
 import { count, plural } from "../format";
-import type { LetterChoice, LetterOrigin, LetterPage, LetterRow, RedriveReport } from "../types";
+import { Scan } from "../scan";
+import type { LetterChoice, LetterOrigin, LetterPage, LetterRow, MessageRow, MessageSlice, RedriveReport } from "../types";
+import { MessageList, placeOf } from "./message-list";
 
 export function DeadLetters({ topic }: { topic: string }) {
   // `starts` holds the start of every page up to the current one.
@@ -16,12 +20,18 @@ export function DeadLetters({ topic }: { topic: string }) {
   const [ticked, setTicked] = useState<string[]>([]);
   const view = useView<LetterPage>("letters", { name: topic, from, first: starts.at(-1) }, 5000);
   const page = view.data;
+  const rows = useMessages(topic, page);
+  const scan = useMemo(() => new Scan({ name: topic, from: "start", formats: {} }), [topic]);
+  const { choices, choose } = useAddress();
   if (!page) return <Status view={view} />;
 
   // A tick must not pass to a letter of a recreated topic.
   const keyOf = (it: LetterRow) => `${page.id}/${nameOf(it)}`;
   const waiting = page.rows.filter((it) => !it.is_redriven);
   const chosen = waiting.filter((it) => ticked.includes(keyOf(it)));
+
+  const letters = new Map(page.rows.map((it) => [placeOf(it), it]));
+  const letterOf = (row: MessageRow) => letters.get(placeOf(row))!;
 
   const redrive = async () => {
     const choice: LetterChoice = { letters: chosen.map((it) => [it.partition, it.offset]) };
@@ -80,19 +90,19 @@ export function DeadLetters({ topic }: { topic: string }) {
           />
         )}
       </div>
-      <Table
+      <MessageList
         label="Dead letters"
-        rows={page.rows}
-        rowKey={keyOf}
-        empty="No dead letters to show."
-        columns={[
-          page.may_redrive && { title: "Choose", cell: checkbox },
-          { title: "Letter", cell: (it) => <a href={recordLink({ ...it, topic })}>{nameOf(it)}</a> },
-          ...COLUMNS,
-          page.rows.some((it) => it.has_copy) && { title: "Key", cell: key },
-          { title: "Value", kind: "wide", cell: value },
+        rows={rows}
+        scan={scan}
+        choices={choices}
+        choose={choose}
+        leading={[
+          page.may_redrive && { title: "Choose", cell: (it) => checkbox(letterOf(it)) },
+          { title: "State", cell: (it) => state(letterOf(it)) },
         ]}
+        aroundValue={(row, value) => withOrigin(letterOf(row), value)}
       />
+      {!rows.length && <p class="empty">No dead letters to show.</p>}
       <div class="pager">
         <span role="status">
           Letters: {count(page.letters)}
@@ -125,25 +135,59 @@ function state({ is_redriven }: LetterRow) {
   return is_redriven ? <Badge kind="good">redriven</Badge> : <Badge kind="warn">waiting</Badge>;
 }
 
-function key(it: LetterRow) {
-  if (!it.has_copy) return <span class="quiet">not copied</span>;
-  return it.key && <Stored encoded={it.key} />;
+/** Several groups may share a dead-letter topic, so each letter names its group. */
+function withOrigin({ has_copy, origin, group, deliveries, cause }: LetterRow, value: ComponentChildren) {
+  const facts = [group, deliveries && plural(Number(deliveries), "delivery", "deliveries"), cause];
+
+  return (
+    <>
+      {has_copy ? value : <span class="quiet">The letter has no copy of the record.</span>}
+      <small>
+        {origin && <a href={recordLink(origin)}>{`${origin.topic}/${origin.partition} at ${origin.offset}`}</a>}
+        {facts.map((fact) => fact && ` · ${fact}`)}
+      </small>
+    </>
+  );
 }
 
-function value(it: LetterRow) {
-  if (!it.has_copy) return it.origin && <a href={recordLink(it.origin)}>Open the record</a>;
-  return it.value && <Stored encoded={it.value} isTruncated={atob(it.value).length >= 4096} />;
+/** Returns a page's letters as messages. Until the broker has decoded a letter, its start is shown as it is stored. */
+function useMessages(topic: string, page?: LetterPage): MessageRow[] {
+  const [decoded, setDecoded] = useState<{ id?: string; rows: Map<string, MessageRow> }>({ rows: new Map() });
+  const known = decoded.id === page?.id ? decoded.rows : undefined;
+  const letters = page?.rows ?? [];
+
+  useEffect(() => {
+    const controller = new AbortController();
+
+    async function decode(id: string) {
+      const rows = new Map<string, MessageRow>();
+      for (const letter of letters) {
+        const place = placeOf(letter);
+        if (known?.has(place)) rows.set(place, known.get(place)!);
+        if (rows.has(place)) continue;
+
+        const ranges = `${letter.partition}:${letter.offset}:${letter.offset + PAGE_ROWS}`;
+        const slice = await get<MessageSlice>("messages", { name: topic, id, ranges }, controller.signal);
+        for (const row of slice.rows) rows.set(placeOf(row), row);
+      }
+
+      setDecoded({ id, rows });
+    }
+
+    // The list works without decoding, and reports a failure of the topic itself.
+    if (page) decode(page.id).catch(() => undefined);
+    return () => controller.abort();
+  }, [page?.id, letters.map(placeOf).join()]);
+
+  return letters.map((it) => known?.get(placeOf(it)) ?? undecoded(it));
 }
 
-/** Several groups may share a dead-letter topic, so each row names its group. */
-const COLUMNS: Column<LetterRow>[] = [
-  { title: "State", cell: state },
-  { title: "Time", kind: "wide", cell: (it) => <Time ms={it.time} /> },
-  { title: "Group", cell: (it) => it.group },
-  {
-    title: "Origin",
-    cell: ({ origin }) => origin && <a href={recordLink(origin)}>{`${origin.topic}/${origin.partition} at ${origin.offset}`}</a>,
-  },
-  { title: "Deliveries", kind: "number", cell: (it) => it.deliveries },
-  { title: "Cause", kind: "wide", cell: (it) => it.cause },
-];
+function undecoded({ partition, offset, time, key, value }: LetterRow): MessageRow {
+  const shown = (encoded: string | null) =>
+    encoded == null
+      ? null
+      : { text: readableBase64(encoded)!, readable: null, format: "text", schema_id: null, message: null, error: null };
+  const parts = { key, value, shown_key: shown(key), shown_value: shown(value) };
+
+  return { partition, offset, time, ...parts, size: null, headers: [], shown_headers: [], line: null, transaction: null };
+}

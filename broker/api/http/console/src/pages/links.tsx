@@ -1,9 +1,14 @@
 // Cluster links: their lag, their partitions and their problems.
 
+import { useEffect, useState } from "preact/hooks";
+import { session } from "../api";
+import { LinkProblems } from "../components/link-problems";
 import { Badge, Facts, Heading, LinkTo, type PageProps, ZonedTime } from "../components/parts";
-import { type Column, List, Table } from "../components/table";
-import { bytes, count, duration, plural } from "../format";
-import type { LinkDetails, LinkProblem, LinkRow, LinkedPartition } from "../types";
+import { type Column, List } from "../components/table";
+import { type Tone, Verdict } from "../components/verdict";
+import { bytes, count, duration, perSecond, plural } from "../format";
+import type { LinkDetails, LinkRow, LinkedPartition } from "../types";
+import { LinkActions } from "./link-actions";
 
 export function ClusterLinks() {
   return (
@@ -30,29 +35,34 @@ export function ClusterLinks() {
 }
 
 export function ClusterLink({ name }: PageProps) {
-  return (
+  const summary = (details?: LinkDetails) => (
     <>
-      <Heading title={name} parent={["Links", "links"]} />
-      <List<LinkedPartition, LinkDetails>
-        label="Partitions"
-        view="link"
-        query={{ name }}
-        pollMs={2000}
-        filter="Topic contains"
-        empty="The link copies no partitions."
-        rowKey={(it) => `${it.topic}/${it.partition}`}
-        above={(it) => it && <Summary {...it} />}
-        columns={PARTITION_COLUMNS}
-      />
+      <Heading title={name} parent={["Links", "links"]}>
+        {details?.link && session.may_alter && <LinkActions link={details.link} />}
+      </Heading>
+      {details?.link && <Summary {...details} link={details.link} />}
     </>
+  );
+
+  return (
+    <List<LinkedPartition, LinkDetails>
+      label="Partitions"
+      view="link"
+      query={{ name }}
+      pollMs={2000}
+      filter="Topic contains"
+      empty="The link copies no partitions."
+      rowKey={(it) => `${it.topic}/${it.partition}`}
+      above={summary}
+      columns={PARTITION_COLUMNS}
+    />
   );
 }
 
-function Summary({ link, problems, offsets_copied_at, groups }: LinkDetails) {
-  if (!link) return null;
-
+function Summary({ link, problems, offsets_copied_at, groups }: LinkDetails & { link: LinkRow }) {
   return (
     <>
+      <Progress link={link} />
       <Facts
         facts={{
           State: <Condition link={link} />,
@@ -64,8 +74,51 @@ function Summary({ link, problems, offsets_copied_at, groups }: LinkDetails) {
           "Group offsets as of": <ZonedTime ms={offsets_copied_at} />,
         }}
       />
-      <Table label="Problems" rows={problems} rowKey={(it) => `${it.resource}/${it.message}`} columns={PROBLEM_COLUMNS} />
+      <LinkProblems problems={problems} />
     </>
+  );
+}
+
+/** Says whether the link is catching up, from its lag in the last minute that the page was open. */
+function Progress({ link }: { link: LinkRow }) {
+  const { state, lag, stopped, retrying, unknown, rate } = link;
+  const [samples, setSamples] = useState<{ time: number; lag: number }[]>([]);
+
+  useEffect(() => {
+    const time = Date.now();
+    // The lag omits unreported partitions, so it cannot be compared while there are any.
+    const isComparable = state === "active" && !unknown;
+    setSamples((old) => (isComparable ? [...old.filter((it) => it.time > time - 60_000), { time, lag }] : []));
+  }, [link]);
+
+  const behind = `The copy is ${plural(lag, "record")} behind.`;
+  const verdict = (tone: Tone, title: string, detail: string) => (
+    <Verdict tone={tone} title={title}>
+      {detail}
+    </Verdict>
+  );
+
+  if (state === "ended") return verdict("info", "Ended.", "The topics are writable, and nothing more is copied.");
+  if (stopped) return verdict("bad", `${plural(stopped, "partition")} stopped.`, "The list gives the cause and the next step.");
+  if (state === "paused") return verdict("warn", "Paused.", "Nothing is copied until the link is resumed.");
+  if (retrying) return verdict("warn", `${plural(retrying, "partition")} retrying.`, "The list gives the cause.");
+  if (unknown || !link.partitions) return null;
+  if (!lag) return verdict("good", "Caught up.", "The copy has every record that the link has seen on the source.");
+  if (link.lag_ms != null && link.lag_ms < 5000) return verdict("good", "Keeping up.", behind);
+
+  const first = samples[0];
+  const last = samples.at(-1);
+  const limit = rate ? ` The link is limited to ${bytes(rate)}/s.` : "";
+  if (!first || !last || last.time - first.time < 5000) return verdict("info", "Measuring.", behind + limit);
+
+  const gain = ((first.lag - last.lag) * 1000) / (last.time - first.time);
+  if (gain <= 0) return verdict("warn", "Not catching up.", behind + limit);
+
+  const left = duration((lag / gain) * 1000);
+  return verdict(
+    "info",
+    "Catching up.",
+    `${behind} The lag shrinks by ${perSecond(gain)}, and is gone in about ${left}.${limit}`,
   );
 }
 
@@ -88,9 +141,7 @@ const BADGES: Record<string, "good" | "warn" | "bad"> = {
   copying: "good",
   paused: "warn",
   retrying: "warn",
-  warning: "warn",
   stopped: "bad",
-  error: "bad",
 };
 
 const PARTITION_COLUMNS: Column<LinkedPartition>[] = [
@@ -102,11 +153,4 @@ const PARTITION_COLUMNS: Column<LinkedPartition>[] = [
   { title: "Behind", kind: "number", cell: (it) => duration(it.lag_ms) },
   { title: "Cause", kind: "wide", cell: (it) => it.problem?.message },
   { title: "Next step", kind: "wide", cell: (it) => it.problem?.next_step },
-];
-
-const PROBLEM_COLUMNS: Column<LinkProblem>[] = [
-  { title: "Severity", cell: (it) => <State state={it.severity} /> },
-  { title: "Resource", cell: (it) => it.resource || null },
-  { title: "Problem", kind: "wide", cell: (it) => it.message },
-  { title: "Next step", kind: "wide", cell: (it) => it.next_step },
 ];

@@ -6,7 +6,7 @@ import { indented } from "../bytes";
 import { type Closable, Opener } from "../components/forms";
 import { Marked } from "../components/marked";
 import { Badge, Checkbox, Note, notify, Status, Time } from "../components/parts";
-import { isJson, members } from "../fields";
+import { isJson, members, textOf } from "../fields";
 import { bytes } from "../format";
 import type { Scan } from "../scan";
 import type { MessageRow, ShownPart, TopicSummary } from "../types";
@@ -14,7 +14,7 @@ import { ProduceDialog } from "./produce";
 
 interface Props extends Closable {
   scan: Scan;
-  topic: TopicSummary;
+  topic?: TopicSummary;
   /** The partition and the offset, joined by a hyphen. */
   place: string;
   /** The places of the listed messages. */
@@ -92,7 +92,7 @@ export function MessagePane({ scan, topic, place, places, onPlace, pattern, fiel
             <Note>This message is too large or has a binary header name, so it is shown in part. Use raftline consume.</Note>
           )}
           <div class="actions">
-            {row.line && topic.may_write && (
+            {row.line && topic?.may_write && (
               <Opener
                 label="Edit and resend"
                 kind="primary"
@@ -141,7 +141,7 @@ export function Outcome({ row: { transaction } }: { row: MessageRow }) {
 }
 
 function Part({ label, part, pattern }: { label: string; part: ShownPart | null; pattern?: RegExp }) {
-  const text = part && isJson(part) ? indented(part.text) : part?.text;
+  const text = part && isJson(part) ? indented(textOf(part)) : part?.text;
 
   return (
     <>
@@ -155,9 +155,9 @@ function Part({ label, part, pattern }: { label: string; part: ShownPart | null;
         {text != null && <Copy what={label.toLowerCase()} text={text} />}
       </div>
       {part?.error && <Note>Not decoded: {part.error}.</Note>}
-      {text && (
+      {part && text && (
         <pre>
-          <Marked text={text} pattern={pattern} />
+          <Marked text={text} pattern={pattern} isJson={isJson(part)} />
         </pre>
       )}
     </>

@@ -1,67 +1,23 @@
 // A topic's messages: browsing, search, live tail and export. The audit log uses the same browser.
 
-import { useEffect, useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
+import { useEffect, useMemo, useRef, useState } from "preact/hooks";
 import { type Choices, useAddress } from "../address";
-import { ApiError, type Listing, messageOf, pause, useView } from "../api";
-import { indented } from "../bytes";
-import { Form, Opener, type Values } from "../components/forms";
-import { matchPattern, Snippet } from "../components/marked";
-import { Badge, Heading, Input, Note, Problem, Select, Status, Time } from "../components/parts";
+import { ApiError, messageOf, pause } from "../api";
+import { Opener } from "../components/forms";
+import { Note, Problem } from "../components/parts";
 import { type Column, Table } from "../components/table";
-import { fieldList, fieldOf, parsePath } from "../fields";
-import { count, localTime, plural } from "../format";
+import { count, plural } from "../format";
 import { Scan } from "../scan";
-import type { MessageRow, ShownPart, TopicSummary } from "../types";
+import type { MessageRow, TopicSummary } from "../types";
 import { Export, ImportDialog } from "./files";
-import { headerLines, MessagePane, Outcome } from "./message";
-import { FORMATS } from "./produce";
-
-interface AuditEvent {
-  principal?: string;
-  address?: string;
-  action?: string;
-  resource?: string;
-  outcome?: string;
-  api?: string;
-}
-
-export function Audit() {
-  const topics = useView<Listing<{ name: string }>>("topics", { filter: "__audit" }, 10_000);
-  const text = (it: MessageRow) => it.shown_value?.text ?? "{}";
-  const event = (it: MessageRow) => JSON.parse(text(it)) as AuditEvent;
-  const details = (it: MessageRow) => (
-    <details>
-      <summary>{event(it).api || "event"}</summary>
-      <pre>{indented(text(it))}</pre>
-    </details>
-  );
-  const columns: Column<MessageRow>[] = [
-    { title: "Time", cell: (it) => <Time ms={it.time} />, kind: "wide" },
-    { title: "Principal", kind: "wide", cell: (it) => event(it).principal },
-    { title: "Action", cell: (it) => event(it).action },
-    { title: "Resource", kind: "wide", cell: (it) => event(it).resource },
-    { title: "Outcome", cell: (it) => <Badge kind={event(it).outcome === "done" ? "good" : "bad"}>{event(it).outcome}</Badge> },
-    { title: "Details", cell: details, kind: "wide" },
-  ];
-  return (
-    <>
-      <Heading title="Audit log" />
-      <Status view={topics} />
-      {topics.data?.rows.some((it) => it.name === "__audit") ? (
-        <Messages name="__audit" columns={columns} />
-      ) : (
-        topics.data && (
-          <Note>The audit log does not exist, or you lack permission. Brokers with --audit write it to __audit.</Note>
-        )
-      )}
-    </>
-  );
-}
+import { MessageList, placeOf } from "./message-list";
+import { SearchForm } from "./message-search";
 
 interface Props {
   name: string;
-  /** Without it, the list has no record options and no detail pane. */
+  /** Without it, the list has no record options. */
   topic?: TopicSummary;
+  /** Columns that replace the usual ones, and the detail pane. */
   columns?: Column<MessageRow>[];
 }
 
@@ -98,13 +54,7 @@ export function Messages({ name, topic, columns }: Props) {
     reload();
   }
 
-  const fields = fieldList(choices.columns);
-  const pattern = matchPattern(choices.search, choices.filter);
   const rows = useMemo(() => scan.found.slice(0, goal.wanted), [scan.found, goal.wanted]);
-  const table = useMemo(() => {
-    const shown = columns ?? recordColumns(choices, rows, (open) => choose({ open }));
-    return <Table label="Messages" columns={shown} rows={rows} rowKey={placeOf} />;
-  }, [rows, choices]);
 
   const undecoded = rows.map((it) => it.shown_value?.error).find(Boolean);
   const hasMore = !scan.isComplete || scan.found.length > rows.length;
@@ -120,8 +70,8 @@ export function Messages({ name, topic, columns }: Props) {
 
   return (
     <>
-      <SearchForm key={visits} choices={choices} hasRecordOptions={!!topic} onSearch={restart} />
-      <div class="pager">
+      <SearchForm key={`form-${visits}`} choices={choices} hasRecordOptions={!!topic} onSearch={restart} />
+      <div class="pager compact">
         <span role="status">{status}</span>
         <div class="actions">
           {isReading && !goal.follows && (
@@ -152,23 +102,11 @@ export function Messages({ name, topic, columns }: Props) {
       ) : (
         undecoded && <Note>Some values are not decoded: {undecoded}.</Note>
       )}
-      <div class={topic && "messages"}>
-        <div>{table}</div>
-        {topic && choices.open && (
-          <MessagePane
-            key={visits}
-            scan={scan}
-            topic={topic}
-            place={choices.open}
-            places={rows.map(placeOf)}
-            onPlace={(open) => choose({ open })}
-            pattern={pattern}
-            fields={fields}
-            onFields={(chosen) => choose({ columns: chosen.join() })}
-            close={() => choose({ open: "" })}
-          />
-        )}
-      </div>
+      {columns ? (
+        <Table label="Messages" columns={columns} rows={rows} rowKey={placeOf} />
+      ) : (
+        <MessageList key={visits} label="Messages" rows={rows} scan={scan} topic={topic} choices={choices} choose={choose} />
+      )}
       {!rows.length && !isReading && !error && !hasMore && (
         <p class="empty">{scan.isSearch ? "No messages match." : "No messages to show."}</p>
       )}
@@ -187,140 +125,6 @@ export function Messages({ name, topic, columns }: Props) {
   );
 }
 
-function SearchForm({
-  choices,
-  hasRecordOptions,
-  onSearch,
-}: {
-  choices: Choices;
-  hasRecordOptions: boolean;
-  onSearch: (choices: Choices) => void;
-}) {
-  const [from, setFrom] = useState(choices.from);
-  const formats = { auto: "Automatic", ...FORMATS };
-
-  function submit(values: Values) {
-    const unknown = fieldList(values("columns")).find((path) => !/^(key|value|headers)($|[.[])/.test(path));
-    if (unknown) throw new Error(`A column must start with key, value or headers, such as value.${unknown}.`);
-
-    const malformed = fieldList(values("columns")).find((path) => !parsePath(path));
-    if (malformed) throw new Error(`The column ${malformed} is invalid. Write it like value.items[0] or headers["trace-id"].`);
-
-    const entries = Object.entries(DEFAULTS).map(([name, usual]) => [name, values(name) === usual ? "" : values(name)] as const);
-    onSearch({ ...Object.fromEntries(entries), time: values("time") && `${Math.max(0, Date.parse(values("time")))}` });
-  }
-
-  return (
-    <Form class="search" submit={submit}>
-      <div class="toolbar">
-        <Input label="Search keys, values and headers" name="search" type="search" defaultValue={choices.search} />
-        <Input
-          label="Filter by field"
-          name="filter"
-          type="search"
-          defaultValue={choices.filter}
-          placeholder={'e.g. value.status == "REFUNDED" && value.total > 100'}
-        />
-        <button class="primary">Search</button>
-      </div>
-      <div class="toolbar">
-        <Select
-          label="From"
-          name="from"
-          options={{ newest: "Newest", start: "Oldest", offset: "An offset", time: "A time" }}
-          initial={choices.from}
-          onChange={setFrom}
-        />
-        {from === "offset" && <Input label="Offset" name="offset" type="number" min={0} defaultValue={choices.offset} required />}
-        {from === "time" && (
-          <Input
-            label="Local time"
-            name="time"
-            type="datetime-local"
-            step={1}
-            defaultValue={choices.time && localTime(Number(choices.time)).slice(0, 19)}
-            required
-          />
-        )}
-        {hasRecordOptions && (
-          <>
-            <Input label="Partition" name="partition" type="number" min={0} placeholder="All" defaultValue={choices.partition} />
-            <Select
-              label="Transactions"
-              name="transactions"
-              options={{ all: "All", committed: "Committed" }}
-              initial={choices.transactions}
-            />
-            <Select label="Key format" name="key" options={formats} initial={choices.key} />
-            <Select label="Value format" name="value" options={formats} initial={choices.value} />
-            <ColumnsInput chosen={choices.columns ?? ""} />
-          </>
-        )}
-      </div>
-    </Form>
-  );
-}
-
-/** The list of columns, which the detail pane changes too. */
-function ColumnsInput({ chosen }: { chosen: string }) {
-  const [text, setText] = useState(chosen);
-  useLayoutEffect(() => setText(chosen), [chosen]);
-
-  return (
-    <Input
-      label="Columns"
-      name="columns"
-      type="search"
-      placeholder="e.g. value.status, headers.trace"
-      value={text}
-      onInput={(event) => setText(event.currentTarget.value)}
-    />
-  );
-}
-
-function recordColumns(choices: Choices, rows: MessageRow[], open: (place: string) => void): Column<MessageRow>[] {
-  const pattern = matchPattern(choices.search, choices.filter);
-  const line = (text?: string | null) => (text == null ? null : <Snippet text={text} pattern={pattern} />);
-  const part = (shown: ShownPart | null) =>
-    shown && (
-      <>
-        {shown.error && <Badge kind="warn">not decoded</Badge>}
-        {line(shown.text)}
-      </>
-    );
-  const opener = (row: MessageRow) => (
-    <>
-      <Outcome row={row} />
-      <button
-        id={`message-${placeOf(row)}`}
-        aria-label={`Open offset ${row.offset} of partition ${row.partition}`}
-        aria-description={row.shown_value ? `Value ${row.shown_value.text.slice(0, 200)}` : undefined}
-        aria-expanded={choices.open === placeOf(row)}
-        onClick={() => open(placeOf(row))}
-      >
-        {row.offset}
-      </button>
-    </>
-  );
-
-  const columns: Column<MessageRow>[] = [
-    { title: "Partition", cell: (it) => it.partition, kind: "number" },
-    { title: "Offset", cell: opener, kind: "number" },
-    { title: "Key", cell: (it) => part(it.shown_key) },
-    ...fieldList(choices.columns).map((path) => ({ title: path, cell: (it: MessageRow) => line(fieldOf(it, path)) })),
-  ];
-
-  // Beside the detail pane, there is room for either the chosen fields or the time and the value.
-  if (!choices.open || !choices.columns) {
-    columns.unshift({ title: "Time", cell: (it) => <Time ms={it.time} />, kind: "wide" });
-    columns.push({ title: "Value", cell: (it) => part(it.shown_value) ?? <Badge>tombstone</Badge>, kind: "wide" });
-  }
-  if (!choices.open && rows.some((it) => it.headers.length))
-    columns.push({ title: "Headers", cell: (it) => line(headerLines(it).join(", ") || null), kind: "wide" });
-
-  return columns;
-}
-
 function scanOf(name: string, choices: Choices): Scan {
   const from = (["start", "offset", "time"] as const).find((it) => it === choices.from) ?? "newest";
   const number = (text?: string) => (text ? Number(text) : undefined);
@@ -336,8 +140,6 @@ function scanOf(name: string, choices: Choices): Scan {
     formats: { key_format: choices.key, value_format: choices.value },
   });
 }
-
-const placeOf = (row: MessageRow) => `${row.partition}-${row.offset}`;
 
 interface Goal {
   wanted: number;
@@ -378,19 +180,6 @@ function useScan(scan: Scan, goal: Goal) {
   }, [scan, goal]);
   return state;
 }
-
-/** The search form's fields. The address omits those that have these values. */
-const DEFAULTS = {
-  search: "",
-  filter: "",
-  from: "newest",
-  offset: "",
-  partition: "",
-  transactions: "all",
-  key: "auto",
-  value: "auto",
-  columns: "",
-};
 
 const PAGE_MESSAGES = 100;
 const MESSAGES_MAX = 2000;

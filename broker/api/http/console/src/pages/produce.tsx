@@ -134,7 +134,7 @@ function PartEditor({ part, topic, original }: { part: Part; topic: string; orig
         name={part}
         rows={part === "key" ? 1 : 9}
         placeholder={part === "key" ? "No key" : undefined}
-        value={text ?? template.data?.text ?? ""}
+        value={text ?? indented(template.data?.text ?? "")}
         onInput={(event) => setText(event.currentTarget.value)}
       />
       <div class="row">

@@ -4,6 +4,7 @@ import { useMemo, useState } from "preact/hooks";
 import { ApiError, send, useView } from "../api";
 import { indented } from "../bytes";
 import { Action, type Closable, Dialog, Opener, pairs, type Values } from "../components/forms";
+import { Marked } from "../components/marked";
 import {
   Checkbox,
   Facts,
@@ -136,7 +137,9 @@ function SchemaText({ name, shown }: { name: string; shown: SubjectVersion }) {
       {other ? (
         <Comparison key={other} name={name} shown={shown} other={other} />
       ) : (
-        <pre class="card">{indented(shown.text)}</pre>
+        <pre class="card">
+          <Marked text={indented(shown.text)} isJson={shown.language !== "PROTOBUF"} />
+        </pre>
       )}
     </>
   );

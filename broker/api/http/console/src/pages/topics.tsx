@@ -1,8 +1,9 @@
 // The topic list, and a topic's page with its actions.
 
 import { useState } from "preact/hooks";
-import { get, type Listing, send, useView } from "../api";
+import { get, type Listing, send, session, useView } from "../api";
 import { Action, type Closable, Dialog, Opener, pairs, type Values } from "../components/forms";
+import { GroupState } from "../components/group-state";
 import { Lag } from "../components/lag";
 import {
   Badge,
@@ -32,10 +33,11 @@ import type {
   VisibleTotal,
 } from "../types";
 import { TopicConfigs } from "./configs";
-import { GroupState } from "./groups";
 import { Messages } from "./messages";
 import { Partitions, RaftState } from "./partitions";
 import { ProduceDialog } from "./produce";
+import { Restoring } from "./restore";
+import { ReadOnlyReason, TraitBadges } from "./topic-traits";
 
 export function Topics() {
   function state(it: TopicRow) {
@@ -60,7 +62,12 @@ export function Topics() {
         above={(it) => it?.may_hide && <HiddenNote what="topics" needs="describe on that topic" />}
         rowKey={(it) => it.name}
         columns={[
-          { title: "Topic", sort: "name", kind: "wide", cell: (it) => <LinkTo section="topics" name={it.name} /> },
+          {
+            title: "Topic",
+            sort: "name",
+            kind: "wide",
+            cell: (it) => [<LinkTo section="topics" name={it.name} />, " ", <TraitBadges {...it} />],
+          },
           { title: "Partitions", sort: "partitions", kind: "number", cell: (it) => count(it.partitions) },
           { title: "Replicas", sort: "replication", kind: "number", cell: (it) => it.replication },
           { title: "Records", sort: "records", kind: "number", cell: (it) => count(it.records) },
@@ -115,7 +122,8 @@ export function Topic({ name, tab }: PageProps) {
   const topic = view.data;
   return (
     <>
-      <Heading title={name} parent={["Topics", "topics"]}>
+      <Heading title={name} parent={["Topics", "topics"]} badges={topic && <TraitBadges name={name} traits={topic.traits} />}>
+        {topic && <ReadOnlyReason name={name} traits={topic.traits} />}
         {topic?.may_write && (
           <Opener
             label="Produce"
@@ -157,7 +165,9 @@ function TopicDetails({ name, topic, tab }: { name: string; topic: TopicSummary;
     .map((it, nth) => [nth > 0 && ", ", <LinkTo section={it.is_share ? "shares" : "groups"} name={it.name} />]);
   return (
     <>
+      {topic.traits.restoring && session.may_describe && <Restoring topic={name} />}
       <Facts
+        isInline
         facts={{
           Records: count(topic.records),
           Size: clusterFigure(bytes(topic.size)),

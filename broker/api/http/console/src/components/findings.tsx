@@ -1,0 +1,74 @@
+// The causes of problems and warnings, as a list on the overview and as verdicts on the pages that they link to.
+
+import { sentenceOf, useView } from "../api";
+import { type Cause, causesOf } from "../causes";
+import { count } from "../format";
+import type { ClusterOverview } from "../types";
+import { Icon } from "./icons";
+import { href } from "./parts";
+import { Verdict } from "./verdict";
+
+export function CauseList({ causes }: { causes: Cause[] }) {
+  if (!causes.length) return null;
+
+  return (
+    <ul class="card causes" aria-label="Problems and warnings">
+      {causes.map((cause) => (
+        <li key={`${cause.title}/${cause.brokers.join()}`}>
+          <span class={`badge ${cause.isProblem ? "bad" : "warn"}`}>
+            <Icon name={cause.isProblem ? "bad" : "warn"} />
+            {cause.isProblem ? "Problem" : "Warning"}
+          </span>
+          <div>
+            <a href={href(...cause.page)}>{cause.title}</a> <span class="quiet">{brokersOf(cause)}</span>
+            <Messages {...cause} />
+          </div>
+        </li>
+      ))}
+    </ul>
+  );
+}
+
+/** Repeats the overview's findings that lead to a section. The user must be able to describe the cluster. */
+export function SectionFindings({ section }: { section: string }) {
+  const { data } = useView<ClusterOverview>("overview", {}, 5000);
+  const causes = causesOf(data?.findings ?? []).filter((it) => it.page[0] === section);
+
+  return (
+    <>
+      {causes.map((cause) => (
+        <Verdict key={cause.title} tone={cause.isProblem ? "bad" : "warn"} title={`${cause.title}.`}>
+          {brokersOf(cause)}
+          <Messages {...cause} />
+        </Verdict>
+      ))}
+    </>
+  );
+}
+
+function Messages({ messages: [first = "", ...others] }: Cause) {
+  return (
+    <>
+      <Message text={first} />
+      {others.length > 0 && (
+        <details>
+          <summary>{count(others.length)} more like this</summary>
+          {others.map((text) => (
+            <Message key={text} text={text} />
+          ))}
+        </details>
+      )}
+    </>
+  );
+}
+
+/** A broker's message, with its commands as code. */
+export const Message = ({ text }: { text: string }) => (
+  <p>
+    {sentenceOf(text)
+      .split(/`([^`]+)`/)
+      .map((piece, nth) => (nth % 2 ? <code>{piece}</code> : piece))}
+  </p>
+);
+
+const brokersOf = ({ brokers }: Cause) => brokers.length > 0 && `Broker${brokers.length > 1 ? "s" : ""} ${brokers.join(", ")}`;
