@@ -73,6 +73,7 @@ use crate::ids::{
 };
 use crate::limits;
 use crate::metadata::{BrokerRecord, MetadataRecord, PLAINTEXT};
+use crate::ordering::CollectOrdered;
 use alloc::borrow::ToOwned;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
@@ -452,7 +453,8 @@ fn get_record(reader: &mut Reader<'_>) -> Result<MetadataRecord, PayloadError> {
                 }
                 TAG_BROKER => BTreeMap::new(),
                 TAG_BROKER_WITH_KAFKA => {
-                    BTreeMap::from([(PLAINTEXT.to_owned(), reader.text(limits::TEXT_BYTES_MAX)?)])
+                    let address = reader.text(limits::TEXT_BYTES_MAX)?;
+                    core::iter::once((PLAINTEXT.to_owned(), address)).collect_map()
                 }
                 _ => get_listeners(reader)?,
             },

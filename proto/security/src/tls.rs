@@ -5,6 +5,7 @@ pub use crate::read_buffer::BufferedSocket;
 use crate::resolver::Resolver;
 use crate::trust::TrustStore;
 use futures_util::future::BoxFuture;
+use raftline_proto::ordering::Order;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::ServerName;
 use rustls::sign::SingleCertAndKey;
@@ -29,7 +30,7 @@ pub fn provider() -> Arc<CryptoProvider> {
     // Prefer AES-128, which is as strong as the key exchange and needs ten rounds instead of fourteen.
     provider
         .cipher_suites
-        .sort_by_key(|suite| suite.suite() != CipherSuite::TLS13_AES_128_GCM_SHA256);
+        .order_by_key(|suite| suite.suite() != CipherSuite::TLS13_AES_128_GCM_SHA256);
     Arc::new(provider)
 }
 

@@ -14,6 +14,7 @@ use crate::balancer::{BalancerSettings, BalancerState, MoveMark, MoveReason};
 use crate::cursor::{Reader, Writer};
 use crate::ids::{NodeId, PartitionIndex};
 use crate::limits::{PARTITIONS_MAX, REPLICAS_MAX};
+use crate::ordering::CollectOrdered;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -57,7 +58,7 @@ pub(super) fn get_state(reader: &mut Reader<'_>) -> Result<BalancerState, Payloa
 
     Ok(BalancerState {
         settings,
-        drained: drained.into_iter().collect(),
+        drained: drained.into_iter().collect_set(),
         requested_at: get_time(reader)?,
         cancelled_at: get_time(reader)?,
     })

@@ -1,7 +1,6 @@
 //! Rate limits for log lines that clients or peers can trigger at will.
 
 use raftline_proto::time::Monotonic;
-use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
@@ -65,14 +64,14 @@ impl LogLimit {
 #[derive(Debug)]
 pub struct KeyedLogLimit {
     period: Duration,
-    last_logged: Mutex<BTreeMap<String, Monotonic>>,
+    last_logged: Mutex<Vec<(String, Monotonic)>>,
 }
 
 impl KeyedLogLimit {
     pub const fn new(period: Duration) -> Self {
         Self {
             period,
-            last_logged: Mutex::new(BTreeMap::new()),
+            last_logged: Mutex::new(Vec::new()),
         }
     }
 
@@ -82,11 +81,11 @@ impl KeyedLogLimit {
             .last_logged
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
-        told.retain(|_, since| now < *since + self.period);
-        if told.contains_key(name) || told.len() == NAMES_MAX {
+        told.retain(|(_, since)| now < *since + self.period);
+        if told.iter().any(|(known, _)| known == name) || told.len() == NAMES_MAX {
             return false;
         }
-        told.insert(name.to_owned(), now);
+        told.push((name.to_owned(), now));
         true
     }
 }

@@ -7,6 +7,7 @@ use crate::security::{
     TlsFiles, TlsMode,
 };
 use raftline_http_client::is_loopback;
+use raftline_proto::ordering::CollectOrdered;
 use raftline_security::mapping::RuleSyntaxError;
 use raftline_security::sasl::Mechanism;
 use raftline_security::tokens::TokenRules;
@@ -336,7 +337,8 @@ impl Reader<'_> {
              the name of a --kafka listener (PLAINTEXT if it has no name)";
         self.texts(key)
             .map(one)
-            .collect::<Option<_>>()
+            .collect::<Option<Vec<_>>>()
+            .map(|limits| limits.into_iter().collect_map())
             .ok_or_else(|| self.invalid(key, expected))
     }
 

@@ -71,14 +71,16 @@ impl Values {
 
     /// Returns every key's value and origin as a JSON object.
     pub fn document(&self) -> String {
-        let entries = KEYS.iter().map(|key| {
+        let mut entries = serde_json::Map::new();
+        for key in KEYS {
             let (value, origin) = self.redacted(key).unzip();
-            (
-                key.name,
+            entries.insert(
+                key.name.to_owned(),
                 serde_json::json!({ "value": value, "origin": origin }),
-            )
-        });
-        format!("{}\n", entries.collect::<serde_json::Value>())
+            );
+        }
+
+        format!("{}\n", serde_json::Value::Object(entries))
     }
 
     /// Returns every key's name and help text, with its value and origin if it has a value. Secrets are hidden.
@@ -372,10 +374,15 @@ fn read_file(path: &Path, values: &mut Values) -> Result<(), ConfigError> {
 /// Parses a JSON config file, in which `null` leaves a key unset.
 fn json_table(text: &str) -> serde_json::Result<toml::Table> {
     let members: BTreeMap<String, Option<toml::Value>> = serde_json::from_str(text)?;
-    Ok(members
-        .into_iter()
-        .filter_map(|(name, value)| Some((name, value?)))
-        .collect())
+
+    let mut table = toml::Table::new();
+    for (name, value) in members {
+        if let Some(value) = value {
+            table.insert(name, value);
+        }
+    }
+
+    Ok(table)
 }
 
 fn file_texts(key: &Key, value: &toml::Value) -> Option<Vec<String>> {

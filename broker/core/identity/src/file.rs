@@ -460,7 +460,7 @@ fn decode(bytes: &[u8]) -> Result<(IdentityRecord, Option<FileId>), DecodeError>
         feature_level: layout.feature_level.unwrap_or(1),
         members: layout.members.into_iter().map(NodeId).collect_set(),
         gone: layout.gone.into_iter().map(NodeId).collect_set(),
-        addresses: addresses.collect::<Result<_, DecodeError>>()?,
+        addresses: decoded_map(addresses)?,
         disks_through: Index(layout.disks_through),
         joined: layout.joined.map(|[term, applied]| Joined {
             term: Term(term),
@@ -471,11 +471,23 @@ fn decode(bytes: &[u8]) -> Result<(IdentityRecord, Option<FileId>), DecodeError>
         shards: layout.shards,
         alone_with: layout.alone_with,
         has_rollback_marker: layout.witnessed,
-        peers: peers.collect::<Result<_, DecodeError>>()?,
-        peer_starts: peer_starts.collect::<Result<_, DecodeError>>()?,
+        peers: decoded_map(peers)?,
+        peer_starts: decoded_map(peer_starts)?,
     };
 
     Ok((facts, birth))
+}
+
+fn decoded_map<V>(
+    entries: impl Iterator<Item = Result<(NodeId, V), DecodeError>>,
+) -> Result<BTreeMap<NodeId, V>, DecodeError> {
+    let mut map = BTreeMap::new();
+    for entry in entries {
+        let (node, value) = entry?;
+        map.insert(node, value);
+    }
+
+    Ok(map)
 }
 
 fn hexadecimal(text: &str) -> Result<Incarnation, DecodeError> {

@@ -5,7 +5,7 @@
 
 use crate::avro_writer::{BranchCheck, branch_name};
 use crate::decimal;
-use crate::json::Output;
+use crate::json::{Output, object_of};
 use crate::limits::{AVRO_DEPTH_MAX, with_stack};
 use crate::marks::{Mark, Marks};
 use crate::time::TimeType;
@@ -174,12 +174,8 @@ impl<'a> Reader<'a> {
             }
             (_, Some(LogicalType::Duration)) => {
                 let numbers = bytes.as_chunks().0.iter().copied().map(u32::from_le_bytes);
-                self.output.json(
-                    DURATION_FIELDS
-                        .into_iter()
-                        .zip(numbers)
-                        .collect::<serde_json::Value>(),
-                )
+                self.output
+                    .json(object_of(DURATION_FIELDS.into_iter().zip(numbers)))
             }
             _ => self
                 .output

@@ -23,6 +23,18 @@ pub(crate) fn string(json: &str) -> Option<Cow<'_, str>> {
     }
 }
 
+/// Builds an object. Collecting would compile a sort for each type of iterator.
+pub(crate) fn object_of<K: Into<String>, V: Into<serde_json::Value>>(
+    members: impl Iterator<Item = (K, V)>,
+) -> serde_json::Value {
+    let mut object = serde_json::Map::new();
+    for (name, value) in members {
+        object.insert(name.into(), value.into());
+    }
+
+    serde_json::Value::Object(object)
+}
+
 pub(crate) fn items(json: &str) -> Option<Vec<&str>> {
     let items: Vec<&RawValue> = serde_json::from_str(json).ok()?;
     Some(items.into_iter().map(RawValue::get).collect())

@@ -1,6 +1,7 @@
 //! Builds an example value from a schema, for a user to edit. Whatever exceeds the limits becomes `null`.
 
 use crate::decimal;
+use crate::json::object_of;
 use crate::limits::{Budget, TEMPLATE_DEPTH_MAX};
 use prost_reflect::{DynamicMessage, Kind, MessageDescriptor};
 use raftline_schemas::avro::LogicalType;
@@ -49,15 +50,12 @@ impl Template {
             (Type::Map(_), _) => json!({}),
             (Type::Union(_), _) if schema.is_nullable(id) => Value::Null,
             (Type::Union(variants), _) => self.avro(schema, *variants.first()?, depth + 1)?,
-            (Type::Record { fields, .. }, _) => fields
-                .iter()
-                .map_while(|field| {
-                    Some((
-                        self.name(&field.name)?,
-                        self.avro(schema, field.of, depth + 1),
-                    ))
-                })
-                .collect(),
+            (Type::Record { fields, .. }, _) => object_of(fields.iter().map_while(|field| {
+                Some((
+                    self.name(&field.name)?,
+                    self.avro(schema, field.of, depth + 1),
+                ))
+            })),
         })
     }
 
@@ -106,14 +104,9 @@ impl Template {
             return self.json(root, target, depth + 1);
         }
         if let Some(properties) = schema["properties"].as_object() {
-            return Some(
-                properties
-                    .iter()
-                    .map_while(|(name, inner)| {
-                        Some((self.name(name)?, self.json(root, inner, depth + 1)))
-                    })
-                    .collect(),
-            );
+            return Some(object_of(properties.iter().map_while(|(name, inner)| {
+                Some((self.name(name)?, self.json(root, inner, depth + 1)))
+            })));
         }
         if let Some(choice) = first(&["/oneOf/0", "/anyOf/0", "/allOf/0"]) {
             return self.json(root, choice, depth + 1);

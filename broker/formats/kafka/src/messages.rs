@@ -292,10 +292,8 @@ pub fn encode<A: Response>(
         version
     };
 
-    let bytes = HEADER_BYTES_MAX + answer.compute_size(layout).unwrap_or(0);
-    let mut output = FrameWriter::frame(api.response_header_encoding(version), bytes);
-    output.i32(correlation_id);
-    output.no_tags();
+    let body_bytes = answer.compute_size(layout).unwrap_or(0);
+    let mut output = start_frame(api, version, correlation_id, body_bytes);
 
     if is_legacy && let Some(encode_body) = A::LEGACY_ENCODER {
         encode_body(answer, version, &mut output);
@@ -304,13 +302,29 @@ pub fn encode<A: Response>(
 
     answer
         .encode(output.buffer(), layout)
-        .map_err(|error| EncodeError {
-            api,
-            version,
-            reason: error.to_string(),
-        })?;
+        .map_err(|error| unencodable(api, version, &error))?;
 
     Ok(output.finish(0))
+}
+
+// This and the other helpers of `encode` and `decode` are not inlined, because each message type would get a copy.
+#[inline(never)]
+fn start_frame(api: Api, version: i16, correlation_id: i32, body_bytes: usize) -> FrameWriter {
+    let bytes = HEADER_BYTES_MAX + body_bytes;
+    let mut output = FrameWriter::frame(api.response_header_encoding(version), bytes);
+    output.i32(correlation_id);
+    output.no_tags();
+
+    output
+}
+
+#[inline(never)]
+fn unencodable(api: Api, version: i16, reason: &dyn fmt::Display) -> EncodeError {
+    EncodeError {
+        api,
+        version,
+        reason: reason.to_string(),
+    }
 }
 
 /// Checks the sizes in a request body without decoding it, like the first step of [`Body::decode`], and returns the
@@ -332,24 +346,40 @@ fn decode<M: Decodable>(
     version: i16,
     body: &Bytes,
 ) -> Result<M, DecodeError> {
-    let cost = precheck(shape, version, api.encoding(version), body)?;
-    let refused = |reason| DecodeError::Refused {
-        api,
-        version,
-        reason,
-    };
-
-    let mut rest = body.slice(..cost.body_bytes);
+    let mut rest = prechecked(api, shape, version, body)?;
     let message = M::decode(&mut rest, base_version(api, version))
-        .map_err(|error| refused(error.to_string()))?;
-    if !rest.is_empty() {
-        return Err(refused(format!(
-            "{} unexpected bytes follow the request's last field",
-            rest.len()
-        )));
-    }
+        .map_err(|error| refused(api, version, &error))?;
+    check_end(api, version, rest)?;
 
     Ok(message)
+}
+
+#[inline(never)]
+fn prechecked(api: Api, shape: &Shape, version: i16, body: &Bytes) -> Result<Bytes, DecodeError> {
+    let cost = precheck(shape, version, api.encoding(version), body)?;
+    Ok(body.slice(..cost.body_bytes))
+}
+
+#[inline(never)]
+fn check_end(api: Api, version: i16, rest: Bytes) -> Result<(), DecodeError> {
+    if !rest.is_empty() {
+        let reason = format!(
+            "{} unexpected bytes follow the request's last field",
+            rest.len()
+        );
+        return Err(refused(api, version, &reason));
+    }
+
+    Ok(())
+}
+
+#[inline(never)]
+fn refused(api: Api, version: i16, reason: &dyn fmt::Display) -> DecodeError {
+    DecodeError::Refused {
+        api,
+        version,
+        reason: reason.to_string(),
+    }
 }
 
 /// Prechecks a request of an extended or a legacy version, and decodes it with `fields`.

@@ -16,6 +16,7 @@ use crate::transactions;
 use bytes::Bytes;
 use kafka_protocol::messages as m;
 use kafka_protocol::protocol::StrBytes;
+use raftline_proto::ordering::Order;
 
 const TOPIC: i16 = ErrorCode::TopicAuthorizationFailed.code();
 const GROUP: i16 = ErrorCode::GroupAuthorizationFailed.code();
@@ -607,12 +608,15 @@ fn alter_credentials(
 ) -> m::AlterUserScramCredentialsResponse {
     use m::alter_user_scram_credentials_response::AlterUserScramCredentialsResult as UserResult;
 
-    let users: std::collections::BTreeSet<_> = body
+    let mut users: Vec<_> = body
         .deletions
         .iter()
         .map(|it| &it.name)
         .chain(body.upsertions.iter().map(|it| &it.name))
         .collect();
+    users.order();
+    users.dedup();
+
     let results = users.into_iter().map(|user| {
         UserResult::default()
             .with_user(user.clone())

@@ -10,6 +10,7 @@ use raftline_kafka::error::ErrorCode;
 use raftline_kafka::uuid::Uuid;
 use raftline_proto::ids::TopicId;
 use raftline_proto::limits::BATCH_BYTES_MAX;
+use raftline_proto::ordering::Order;
 use std::collections::{BTreeMap, HashMap};
 use std::mem;
 use std::ops::RangeInclusive;
@@ -151,7 +152,7 @@ impl FetchSession {
             .members
             .extract_if(|_, member| member.wanted_in != self.round);
         let mut forgotten: Vec<_> = unwanted.map(|(_, member)| member.sent).collect();
-        forgotten.sort_unstable_by(|left, right| left.partition.cmp(&right.partition));
+        forgotten.order_by(|left, right| left.partition.cmp(&right.partition));
 
         self.names.clear();
         for wanted in &request.partitions {
@@ -167,8 +168,14 @@ impl FetchSession {
         }
 
         // A broker without a session fills its response in request order. A fixed order would starve the last partitions.
-        let mut all = request.partitions.clone();
-        all.sort_by_cached_key(|wanted| self.members[&wanted.partition].served_in);
+        let mut all: Vec<_> = request
+            .partitions
+            .iter()
+            .map(|wanted| (self.members[&wanted.partition].served_in, wanted))
+            .collect();
+        all.order_by_key(|(served_in, _)| *served_in);
+
+        let all = all.into_iter().map(|(_, wanted)| wanted.clone()).collect();
         (all, Vec::new())
     }
 

@@ -247,9 +247,10 @@ impl Source {
     }
 
     async fn address(&self, broker: i32) -> Result<String> {
-        let mut brokers = self.metadata(Some(&[])).await?.brokers;
+        let brokers = self.metadata(Some(&[])).await?.brokers;
         brokers
-            .remove(&broker)
+            .get(&broker)
+            .cloned()
             .ok_or_else(|| ClientError::Unreachable {
                 address: format!("broker {broker}"),
                 cause: "the source does not list it as live".to_owned(),

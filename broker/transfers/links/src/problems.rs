@@ -5,6 +5,7 @@ use raftline_admin::links::LinkError;
 pub(crate) use raftline_admin::links::report::{Problem, Severity};
 use raftline_kafka_client::{ClientError, ErrorCode, printable};
 use raftline_proto::link_api as api;
+use raftline_proto::ordering::CollectOrdered;
 use std::collections::BTreeMap;
 use std::fmt::Display;
 
@@ -38,7 +39,10 @@ impl Problems {
     }
 
     pub(crate) fn retain_code(&mut self, kept: &str) {
-        self.0.retain(|(_, code), _| code == kept);
+        self.0 = std::mem::take(&mut self.0)
+            .into_iter()
+            .filter(|((_, code), _)| code == kept)
+            .collect_map();
     }
 
     pub(crate) fn has_errors(&self) -> bool {

@@ -267,7 +267,7 @@ impl<'a> Translator<'a> {
 
             let fold =
                 |character: char| simple(simple(character, char::to_uppercase), char::to_lowercase);
-            let folded: std::collections::BTreeSet<char> =
+            let folded: std::collections::HashSet<char> =
                 (first..=last.min(limit)).map(fold).collect();
             for other in ('A'..=limit).filter(|other| !(first..=last).contains(other)) {
                 if folded.contains(&fold(other)) {

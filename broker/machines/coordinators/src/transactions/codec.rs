@@ -25,6 +25,7 @@ use raftline_machines::machine::KeyValue;
 use raftline_proto::cursor::{Reader, Writer};
 use raftline_proto::ids::{GroupId, ProducerId};
 use raftline_proto::metadata::HistoryStamp;
+use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::time::Timestamp;
 use raftline_proto::transactions::{Producer, Serial};
 
@@ -190,6 +191,8 @@ impl Transaction {
             })
         };
 
+        let participants = partitions.map(participant).collect::<Read<Vec<_>>>()?;
+
         Ok(Self {
             producer,
             next_id,
@@ -199,7 +202,7 @@ impl Transaction {
             serial,
             raises_epoch,
             is_forced,
-            participants: partitions.map(participant).collect::<Read<_>>()?,
+            participants: participants.into_iter().collect_set(),
             started: started.map(Timestamp),
             updated,
             stamp,

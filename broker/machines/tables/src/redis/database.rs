@@ -15,6 +15,7 @@ use alloc::collections::BTreeSet;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::mem;
+use raftline_proto::ordering::CollectOrdered;
 use raftline_shard::topic_configs::notifications::NotificationFlags;
 
 /// The reason why a command gets an error reply.
@@ -624,7 +625,7 @@ impl Database {
             }
         }
 
-        let kept: BTreeSet<&[u8]> = members.iter().map(Cell::name).collect();
+        let kept: BTreeSet<&[u8]> = members.iter().map(Cell::name).collect_set();
         let stored = self.content(&target).elements.iter();
         let removed: Vec<Cell> = stored
             .filter(|cell| !kept.contains(cell.name()))

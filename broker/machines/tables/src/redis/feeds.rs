@@ -23,6 +23,7 @@ use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use raftline_machines::machine::{Abort, Output};
+use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::redis::feed_event::Event;
 use raftline_proto::redis::{
     FeedEvent, FeedEvents, FeedPoll, FeedUpdate, Invalidation, Publication, SubscriptionChange,
@@ -208,7 +209,7 @@ impl Feeds {
                 change.collection.kind() != Some(Kind::Stream) || wakes_readers(change)
             })
             .filter_map(|change| change.key().map(|key| key.position))
-            .collect();
+            .collect_set();
 
         for position in positions {
             self.waiters.signal(position, store);

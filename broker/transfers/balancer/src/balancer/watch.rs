@@ -63,7 +63,10 @@ impl Watch {
 
         let mut nodes = self.holders.clone();
         nodes.extend(observation.image.brokers.keys());
-        self.brokers.retain(|node, _| nodes.contains(node));
+        self.brokers = core::mem::take(&mut self.brokers)
+            .into_iter()
+            .filter(|(node, _)| nodes.contains(node))
+            .collect_map();
 
         for node in nodes {
             let history = self.brokers.entry(node).or_default();

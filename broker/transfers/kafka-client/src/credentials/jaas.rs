@@ -3,6 +3,7 @@
 use super::properties::{Properties, escaped};
 use raftline_security::Secret;
 use std::collections::BTreeMap;
+use std::mem;
 
 /// Returns the user name and the password.
 pub(super) fn parse(config: &str) -> Result<(String, Secret), &'static str> {
@@ -16,8 +17,8 @@ pub(super) fn parse(config: &str) -> Result<(String, Secret), &'static str> {
         );
     }
 
-    let user = options.remove("username").ok_or(EXPECTED)?;
-    let password = options.remove("password").ok_or(EXPECTED)?;
+    let user = options.get_mut("username").map(mem::take).ok_or(EXPECTED)?;
+    let password = options.get_mut("password").map(mem::take).ok_or(EXPECTED)?;
     Ok((user, Secret::new(password)))
 }
 

@@ -12,7 +12,7 @@ use raftline_kafka::api::Api;
 use raftline_kafka::error::ErrorCode;
 use raftline_kafka::uuid::Uuid;
 use raftline_proto::ids::{Offset, TopicId};
-use raftline_proto::ordering::Order;
+use raftline_proto::ordering::{CollectOrdered, Order};
 use raftline_proto::time::Timestamp;
 use std::ops::RangeInclusive;
 
@@ -71,7 +71,7 @@ impl Request for GetMetadata<'_> {
 
         Ok(vec![Metadata {
             cluster_id,
-            brokers: brokers.into_iter().collect(),
+            brokers: brokers.into_iter().collect_map(),
             topics,
         }])
     }

@@ -18,7 +18,7 @@ use raftline_proto::ids::Offset;
 use raftline_proto::links::LinkRecord;
 use raftline_proto::time::{Monotonic, Now, Timestamp};
 use raftline_services::partitions::ProduceFlow;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Semaphore, mpsc, oneshot};
@@ -63,9 +63,9 @@ struct Fetcher {
     epoch_queries: Vec<(EpochQuery, Reply<Option<EpochEnd>>)>,
     offset_queries: Vec<(TopicPartition, OffsetKind, Reply<Offset>)>,
     /// The offsets that this connection last reported. A fetch session omits the partitions that are unchanged.
-    bounds: BTreeMap<TopicPartition, Bounds>,
+    bounds: HashMap<TopicPartition, Bounds>,
     /// The partitions that were answered in the last round, and have not asked again.
-    absent: BTreeSet<TopicPartition>,
+    absent: HashSet<TopicPartition>,
     /// The partitions of an unreadable response. Each is fetched alone, to find the one that is at fault.
     suspects: Vec<TopicPartition>,
     next_round: Monotonic,
@@ -100,8 +100,8 @@ pub(super) async fn run(
         fetches: BTreeMap::new(),
         epoch_queries: Vec::new(),
         offset_queries: Vec::new(),
-        bounds: BTreeMap::new(),
-        absent: BTreeSet::new(),
+        bounds: HashMap::new(),
+        absent: HashSet::new(),
         suspects: Vec::new(),
         next_round: Monotonic::ZERO,
         rounds: 0,

@@ -16,7 +16,7 @@ use raftline_proto::ids::{Offset, TopicId};
 use raftline_proto::links::LinkRecord;
 use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::time::Monotonic;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::num::NonZeroU64;
 use std::sync::Arc;
 use tokio::sync::{Semaphore, mpsc, oneshot};
@@ -30,8 +30,8 @@ pub(super) struct SourceReader {
     /// The lock is held during a request, so that all partitions share that request.
     routes: tokio::sync::Mutex<Option<Routes>>,
     /// Each compacted topic's `delete.retention.ms` on the source, and when it was read. It is locked like `routes`.
-    retentions: tokio::sync::Mutex<BTreeMap<String, TombstoneRetention>>,
-    fetchers: Mutex<BTreeMap<i32, RunningFetcher>>,
+    retentions: tokio::sync::Mutex<HashMap<String, TombstoneRetention>>,
+    fetchers: Mutex<HashMap<i32, RunningFetcher>>,
     pub stop_lines: LogLimit,
 }
 

@@ -210,12 +210,19 @@ pub(super) fn put_list<T>(
     }
 }
 
-pub(super) fn get_list<T, C: FromIterator<T>>(
+pub(super) fn get_list<T, C: Default + Extend<T>>(
     reader: &mut Reader<'_>,
     get: impl Fn(&mut Reader<'_>) -> Decoded<T>,
 ) -> Decoded<C> {
     let count = reader.count(usize::MAX, 1)?;
-    (0..count).map(|_| get(reader)).collect()
+
+    // Collecting into a map or a set would compile a sort for each.
+    let mut list = C::default();
+    for _ in 0..count {
+        list.extend([get(reader)?]);
+    }
+
+    Ok(list)
 }
 
 pub(super) fn put_bytes(writer: &mut Writer, bytes: impl AsRef<[u8]>) {

@@ -19,7 +19,7 @@ use raftline_proto::time::Now;
 use raftline_shard::controller::internal_topics::{GROUPS, SHARES, TRANSACTIONS};
 use raftline_shard::image::{MetadataImage, TopicImage};
 use raftline_shard::topic_configs::tiers::{Exclusion, topic_uploads};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -118,7 +118,7 @@ struct Attempt<'a, H> {
     /// The partitions that may have a hold.
     held: Parts,
     /// The partitions without a usable cut, with the reasons.
-    faults: BTreeMap<GroupId, String>,
+    faults: HashMap<GroupId, String>,
 }
 
 /// Stores everything but the description, which the caller passes to [`catalog::store`].
@@ -154,7 +154,7 @@ pub async fn take<H: BackupHost>(
             },
             parts: Parts::new(),
             held: Parts::new(),
-            faults: BTreeMap::new(),
+            faults: HashMap::new(),
         };
         let outcome = attempt.run().await;
         host.ask(attempt.number, Step::Release, attempt.held).await;

@@ -9,7 +9,7 @@ use crate::reader::RemoteLog;
 use raftline_proto::ids::{GroupId, Term};
 use raftline_proto::manifest::{Chunk, Manifest, ObjectId, ObjectKind, Revision};
 use raftline_proto::metadata::PartitionRecord;
-use raftline_proto::ordering::Order;
+use raftline_proto::ordering::{CollectOrdered, Order};
 use raftline_shard::image::MetadataImage;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -149,7 +149,7 @@ impl Cleanup {
             source: &self.bucket,
             folder,
         };
-        let listed = sizes.keys().copied().collect();
+        let listed = sizes.keys().copied().collect_set();
         let unused = match self.doubt(&image, folder, &floor, live.as_ref()) {
             Some(doubt) => Err(doubt.to_owned()),
             None => unused_objects(&remote, listed, &floor, live.as_ref())

@@ -8,6 +8,7 @@ use crate::tables::work::{WorkExceeded, WorkMeter, sort_units};
 use alloc::collections::BinaryHeap;
 use alloc::vec::Vec;
 use core::cmp::Reverse;
+use raftline_proto::ordering::Order;
 
 /// A way to combine sets or sorted sets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -166,7 +167,7 @@ fn difference<'a>(
 /// Returns the indexes of the sets, from the smallest set to the largest.
 fn by_size(sets: &[&Collection]) -> Vec<usize> {
     let mut indexes: Vec<usize> = (0..sets.len()).collect();
-    indexes.sort_by_key(|index| sets[*index].len());
+    indexes.order_by_key(|index| sets[*index].len());
     indexes
 }
 

@@ -15,6 +15,7 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec;
 use alloc::vec::Vec;
+use raftline_proto::ordering::Order;
 
 pub(super) fn combine(
     CommandCall { db, args, out }: CommandCall<'_>,
@@ -66,9 +67,7 @@ pub(super) fn store(call: CommandCall<'_>, operation: SetOperation) -> Done {
         cells.push(cell);
     }
 
-    cells.sort_unstable_by(|left, right| {
-        (left.position, left.name()).cmp(&(right.position, right.name()))
-    });
+    cells.order_by(|left, right| (left.position, left.name()).cmp(&(right.position, right.name())));
     scores::store(call, &cells)
 }
 

@@ -10,6 +10,7 @@ use crate::tables::limits::{CHANGE_BYTES_MAX, ENTRY_OVERHEAD_BYTES};
 use crate::tables::work::sort_units;
 use alloc::vec::Vec;
 use core::ops::Range;
+use raftline_proto::ordering::Order;
 
 pub(super) fn find_keys(args: &[&[u8]]) -> [Range<usize>; 2] {
     let destination = SortOptions::parse(args)
@@ -243,7 +244,7 @@ fn ordered_items(
     }
     db.work.check(0)?;
 
-    items.sort_by(|left, right| {
+    items.order_by(|left, right| {
         let order = left
             .score
             .total_cmp(&right.score)
