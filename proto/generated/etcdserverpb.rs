@@ -829,36 +829,18 @@ pub mod kv_client {
             &mut self,
             request: impl tonic::IntoRequest<super::RangeRequest>,
         ) -> std::result::Result<tonic::Response<super::RangeResponse>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static("/etcdserverpb.KV/Range");
-            let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("etcdserverpb.KV", "Range"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/etcdserverpb.KV/Range";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Creates or replaces a key.
         pub async fn put(
             &mut self,
             request: impl tonic::IntoRequest<super::PutRequest>,
         ) -> std::result::Result<tonic::Response<super::PutResponse>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static("/etcdserverpb.KV/Put");
-            let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("etcdserverpb.KV", "Put"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/etcdserverpb.KV/Put";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Deletes the keys in a range, in one revision.
         pub async fn delete_range(
@@ -868,39 +850,18 @@ pub mod kv_client {
             tonic::Response<super::DeleteRangeResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/etcdserverpb.KV/DeleteRange",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("etcdserverpb.KV", "DeleteRange"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/etcdserverpb.KV/DeleteRange";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Evaluates comparisons, and then atomically runs one of two lists of operations.
         pub async fn txn(
             &mut self,
             request: impl tonic::IntoRequest<super::TxnRequest>,
         ) -> std::result::Result<tonic::Response<super::TxnResponse>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static("/etcdserverpb.KV/Txn");
-            let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("etcdserverpb.KV", "Txn"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/etcdserverpb.KV/Txn";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Discards the history before a revision.
         pub async fn compact(
@@ -910,18 +871,9 @@ pub mod kv_client {
             tonic::Response<super::CompactionResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static("/etcdserverpb.KV/Compact");
-            let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("etcdserverpb.KV", "Compact"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/etcdserverpb.KV/Compact";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
     }
 }
@@ -1682,21 +1634,9 @@ pub mod lease_client {
             tonic::Response<super::LeaseGrantResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/etcdserverpb.Lease/LeaseGrant",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("etcdserverpb.Lease", "LeaseGrant"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/etcdserverpb.Lease/LeaseGrant";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Ends a lease and deletes its keys.
         pub async fn lease_revoke(
@@ -1706,21 +1646,9 @@ pub mod lease_client {
             tonic::Response<super::LeaseRevokeResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/etcdserverpb.Lease/LeaseRevoke",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("etcdserverpb.Lease", "LeaseRevoke"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/etcdserverpb.Lease/LeaseRevoke";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Restarts the time to live of each lease that the client sends.
         pub async fn lease_keep_alive(
@@ -1757,21 +1685,9 @@ pub mod lease_client {
             tonic::Response<super::LeaseTimeToLiveResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/etcdserverpb.Lease/LeaseTimeToLive",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("etcdserverpb.Lease", "LeaseTimeToLive"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/etcdserverpb.Lease/LeaseTimeToLive";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Lists all leases.
         pub async fn lease_leases(
@@ -1781,21 +1697,9 @@ pub mod lease_client {
             tonic::Response<super::LeaseLeasesResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/etcdserverpb.Lease/LeaseLeases",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("etcdserverpb.Lease", "LeaseLeases"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/etcdserverpb.Lease/LeaseLeases";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
     }
 }
@@ -2286,21 +2190,9 @@ pub mod cluster_client {
             tonic::Response<super::MemberListResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/etcdserverpb.Cluster/MemberList",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("etcdserverpb.Cluster", "MemberList"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/etcdserverpb.Cluster/MemberList";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
     }
 }
@@ -2573,42 +2465,18 @@ pub mod maintenance_client {
             &mut self,
             request: impl tonic::IntoRequest<super::AlarmRequest>,
         ) -> std::result::Result<tonic::Response<super::AlarmResponse>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/etcdserverpb.Maintenance/Alarm",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("etcdserverpb.Maintenance", "Alarm"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/etcdserverpb.Maintenance/Alarm";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Returns the table's size, revision and leader.
         pub async fn status(
             &mut self,
             request: impl tonic::IntoRequest<super::StatusRequest>,
         ) -> std::result::Result<tonic::Response<super::StatusResponse>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/etcdserverpb.Maintenance/Status",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("etcdserverpb.Maintenance", "Status"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/etcdserverpb.Maintenance/Status";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Does nothing, because log compaction frees a table's disk space.
         pub async fn defragment(
@@ -2618,21 +2486,9 @@ pub mod maintenance_client {
             tonic::Response<super::DefragmentResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/etcdserverpb.Maintenance/Defragment",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("etcdserverpb.Maintenance", "Defragment"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/etcdserverpb.Maintenance/Defragment";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Streams a file for `raftline table import`. Since feature level 16.
         pub async fn snapshot(
@@ -2664,21 +2520,9 @@ pub mod maintenance_client {
             &mut self,
             request: impl tonic::IntoRequest<super::TableChunk>,
         ) -> std::result::Result<tonic::Response<super::ImportResponse>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/etcdserverpb.Maintenance/Import",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("etcdserverpb.Maintenance", "Import"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/etcdserverpb.Maintenance/Import";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
     }
 }
@@ -3157,21 +3001,9 @@ pub mod auth_client {
             tonic::Response<super::AuthStatusResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/etcdserverpb.Auth/AuthStatus",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("etcdserverpb.Auth", "AuthStatus"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/etcdserverpb.Auth/AuthStatus";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Checks a password, and returns the value for the `token` header of later calls.
         pub async fn authenticate(
@@ -3181,21 +3013,9 @@ pub mod auth_client {
             tonic::Response<super::AuthenticateResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/etcdserverpb.Auth/Authenticate",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("etcdserverpb.Auth", "Authenticate"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/etcdserverpb.Auth/Authenticate";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
     }
 }

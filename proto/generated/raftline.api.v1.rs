@@ -2411,21 +2411,9 @@ pub mod broker_client {
             tonic::Response<super::TraceProduceReply>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.api.v1.Broker/TraceProduce",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("raftline.api.v1.Broker", "TraceProduce"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.api.v1.Broker/TraceProduce";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Appends one batch like Produce, but only if its first record gets the expected offset. Error: UNEXPECTED_OFFSET.
         /// Repeating the request never stores the batch twice. An idempotent producer's retry succeeds as a duplicate if an
@@ -2435,42 +2423,18 @@ pub mod broker_client {
             &mut self,
             request: impl tonic::IntoRequest<super::ProduceAtRequest>,
         ) -> std::result::Result<tonic::Response<super::ProduceAtReply>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.api.v1.Broker/ProduceAt",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("raftline.api.v1.Broker", "ProduceAt"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.api.v1.Broker/ProduceAt";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Reads record batches once. Responds when min_bytes are available, or after max_wait_ms.
         pub async fn fetch(
             &mut self,
             request: impl tonic::IntoRequest<super::FetchRequest>,
         ) -> std::result::Result<tonic::Response<super::FetchReply>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.api.v1.Broker/Fetch",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("raftline.api.v1.Broker", "Fetch"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.api.v1.Broker/Fetch";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Streams record batches from an offset for as long as the stream is open, paced by its flow control. The stream ends
         /// after an error reply.
@@ -2506,21 +2470,9 @@ pub mod broker_client {
             tonic::Response<super::ListOffsetReply>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.api.v1.Broker/ListOffset",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("raftline.api.v1.Broker", "ListOffset"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.api.v1.Broker/ListOffset";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Deletes a partition's oldest records on every replica, and responds once that is committed. NOT_LEADER names the
         /// broker to retry at. Other errors: OFFSET_OUT_OF_RANGE, INTERNAL_TOPIC, and INVALID_REQUEST if the topic is only
@@ -2532,42 +2484,18 @@ pub mod broker_client {
             tonic::Response<super::DeleteRecordsReply>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.api.v1.Broker/DeleteRecords",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("raftline.api.v1.Broker", "DeleteRecords"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.api.v1.Broker/DeleteRecords";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Returns the brokers, topics, partitions and leaders that this broker knows.
         pub async fn metadata(
             &mut self,
             request: impl tonic::IntoRequest<super::MetadataRequest>,
         ) -> std::result::Result<tonic::Response<super::MetadataReply>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.api.v1.Broker/Metadata",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("raftline.api.v1.Broker", "Metadata"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.api.v1.Broker/Metadata";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Returns a cluster-unique id for an idempotent producer. Any broker can answer.
         pub async fn init_producer(
@@ -2577,21 +2505,9 @@ pub mod broker_client {
             tonic::Response<super::InitProducerReply>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.api.v1.Broker/InitProducer",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("raftline.api.v1.Broker", "InitProducer"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.api.v1.Broker/InitProducer";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Creates a topic, and responds once the change is committed. Errors: TOPIC_EXISTS, INVALID_TOPIC_NAME,
         /// INVALID_PARTITIONS, INVALID_REPLICATION, INVALID_CONFIG. Any broker accepts metadata changes. NOT_COORDINATOR names the
@@ -2603,63 +2519,27 @@ pub mod broker_client {
             tonic::Response<super::CreateTopicReply>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.api.v1.Broker/CreateTopic",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("raftline.api.v1.Broker", "CreateTopic"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.api.v1.Broker/CreateTopic";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Permanently deletes a topic and its records. Error: UNKNOWN_TOPIC_OR_PARTITION.
         pub async fn delete_topic(
             &mut self,
             request: impl tonic::IntoRequest<super::DeleteTopicRequest>,
         ) -> std::result::Result<tonic::Response<super::AdminReply>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.api.v1.Broker/DeleteTopic",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("raftline.api.v1.Broker", "DeleteTopic"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.api.v1.Broker/DeleteTopic";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Sets or resets topic configs atomically. Errors: UNKNOWN_TOPIC_OR_PARTITION, INVALID_CONFIG.
         pub async fn alter_topic(
             &mut self,
             request: impl tonic::IntoRequest<super::AlterTopicRequest>,
         ) -> std::result::Result<tonic::Response<super::AdminReply>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.api.v1.Broker/AlterTopic",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("raftline.api.v1.Broker", "AlterTopic"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.api.v1.Broker/AlterTopic";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Adds partitions to a topic. Keyed records may then map to different partitions. Errors: UNKNOWN_TOPIC_OR_PARTITION,
         /// INVALID_PARTITIONS.
@@ -2667,21 +2547,9 @@ pub mod broker_client {
             &mut self,
             request: impl tonic::IntoRequest<super::AddPartitionsRequest>,
         ) -> std::result::Result<tonic::Response<super::AdminReply>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.api.v1.Broker/AddPartitions",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("raftline.api.v1.Broker", "AddPartitions"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.api.v1.Broker/AddPartitions";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Starts a partition reassignment, and responds before the data is copied. Metadata shows the replicas being added and
         /// removed. Errors: UNKNOWN_TOPIC_OR_PARTITION, INVALID_REQUEST. Since level 6.
@@ -2689,21 +2557,9 @@ pub mod broker_client {
             &mut self,
             request: impl tonic::IntoRequest<super::MovePartitionRequest>,
         ) -> std::result::Result<tonic::Response<super::AdminReply>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.api.v1.Broker/MovePartition",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("raftline.api.v1.Broker", "MovePartition"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.api.v1.Broker/MovePartition";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Returns every config of a topic, with its default and documentation.
         pub async fn describe_topic(
@@ -2713,21 +2569,9 @@ pub mod broker_client {
             tonic::Response<super::DescribeTopicReply>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.api.v1.Broker/DescribeTopic",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("raftline.api.v1.Broker", "DescribeTopic"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.api.v1.Broker/DescribeTopic";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Returns the detailed state of this broker's replicas.
         pub async fn node_status(
@@ -2737,21 +2581,9 @@ pub mod broker_client {
             tonic::Response<super::NodeStatusReply>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.api.v1.Broker/NodeStatus",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("raftline.api.v1.Broker", "NodeStatus"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.api.v1.Broker/NodeStatus";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Returns the same metrics as /metrics, even if the broker has no HTTP listener.
         pub async fn read_metrics(
@@ -2761,21 +2593,9 @@ pub mod broker_client {
             tonic::Response<super::ReadMetricsReply>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.api.v1.Broker/ReadMetrics",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("raftline.api.v1.Broker", "ReadMetrics"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.api.v1.Broker/ReadMetrics";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Returns this broker's configuration, without secrets, and its recent log output.
         pub async fn read_diagnostics(
@@ -2785,21 +2605,9 @@ pub mod broker_client {
             tonic::Response<super::ReadDiagnosticsReply>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.api.v1.Broker/ReadDiagnostics",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("raftline.api.v1.Broker", "ReadDiagnostics"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.api.v1.Broker/ReadDiagnostics";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Lists the client connections of all this broker's listeners.
         pub async fn list_clients(
@@ -2809,63 +2617,27 @@ pub mod broker_client {
             tonic::Response<super::ListClientsReply>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.api.v1.Broker/ListClients",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("raftline.api.v1.Broker", "ListClients"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.api.v1.Broker/ListClients";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Returns this broker's log level. INVALID_REQUEST if the broker is embedded in a program with its own logging.
         pub async fn get_log_level(
             &mut self,
             request: impl tonic::IntoRequest<super::GetLogLevelRequest>,
         ) -> std::result::Result<tonic::Response<super::LogLevelReply>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.api.v1.Broker/GetLogLevel",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("raftline.api.v1.Broker", "GetLogLevel"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.api.v1.Broker/GetLogLevel";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Changes this broker's log level until it restarts. INVALID_REQUEST for an invalid level, and as for GetLogLevel.
         pub async fn set_log_level(
             &mut self,
             request: impl tonic::IntoRequest<super::SetLogLevelRequest>,
         ) -> std::result::Result<tonic::Response<super::LogLevelReply>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.api.v1.Broker/SetLogLevel",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("raftline.api.v1.Broker", "SetLogLevel"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.api.v1.Broker/SetLogLevel";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Transfers a partition's leadership, and responds once the transfer has started. NOT_LEADER names the broker to
         /// retry at.
@@ -2873,21 +2645,9 @@ pub mod broker_client {
             &mut self,
             request: impl tonic::IntoRequest<super::TransferRequest>,
         ) -> std::result::Result<tonic::Response<super::AdminReply>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.api.v1.Broker/Transfer",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("raftline.api.v1.Broker", "Transfer"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.api.v1.Broker/Transfer";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Makes this broker trust its wall clock again after a clock jump. The broker distrusts its clock again immediately
         /// if it knows the clocks of at least three brokers and its own differs from their median.
@@ -2898,21 +2658,9 @@ pub mod broker_client {
             tonic::Response<super::TrustClockReply>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.api.v1.Broker/TrustClock",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("raftline.api.v1.Broker", "TrustClock"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.api.v1.Broker/TrustClock";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Raises the feature level. Older versions can then neither join nor open the data directories. INVALID_REQUEST lists the
         /// brokers that do not support the level or do not respond. Since level 2.
@@ -2923,168 +2671,72 @@ pub mod broker_client {
             tonic::Response<super::FinalizeUpgradeReply>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.api.v1.Broker/FinalizeUpgrade",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("raftline.api.v1.Broker", "FinalizeUpgrade"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.api.v1.Broker/FinalizeUpgrade";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Permanently removes a broker from the cluster.
         pub async fn remove_broker(
             &mut self,
             request: impl tonic::IntoRequest<super::RemoveBrokerRequest>,
         ) -> std::result::Result<tonic::Response<super::AdminReply>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.api.v1.Broker/RemoveBroker",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("raftline.api.v1.Broker", "RemoveBroker"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.api.v1.Broker/RemoveBroker";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Sets the number of voters in the metadata group.
         pub async fn count_voters(
             &mut self,
             request: impl tonic::IntoRequest<super::CountVotersRequest>,
         ) -> std::result::Result<tonic::Response<super::AdminReply>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.api.v1.Broker/CountVoters",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("raftline.api.v1.Broker", "CountVoters"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.api.v1.Broker/CountVoters";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Cordons or uncordons a broker. A cordoned broker receives no new replicas. INVALID_REQUEST if it does not exist.
         pub async fn cordon_broker(
             &mut self,
             request: impl tonic::IntoRequest<super::CordonBrokerRequest>,
         ) -> std::result::Result<tonic::Response<super::AdminReply>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.api.v1.Broker/CordonBroker",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("raftline.api.v1.Broker", "CordonBroker"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.api.v1.Broker/CordonBroker";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Writes a snapshot of the cluster metadata to the metadata log, and responds once the snapshot is committed.
         pub async fn snapshot_metadata(
             &mut self,
             request: impl tonic::IntoRequest<super::SnapshotMetadataRequest>,
         ) -> std::result::Result<tonic::Response<super::AdminReply>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.api.v1.Broker/SnapshotMetadata",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("raftline.api.v1.Broker", "SnapshotMetadata"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.api.v1.Broker/SnapshotMetadata";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// CAN LOSE DATA. Recovers a partition from one replica. Records that only other replicas hold are lost.
         pub async fn recover_partition(
             &mut self,
             request: impl tonic::IntoRequest<super::RecoverPartitionRequest>,
         ) -> std::result::Result<tonic::Response<super::AdminReply>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.api.v1.Broker/RecoverPartition",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("raftline.api.v1.Broker", "RecoverPartition"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.api.v1.Broker/RecoverPartition";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// CAN LOSE DATA. Recovers the metadata from this broker's copy after a majority of voters is permanently lost.
         pub async fn recover_metadata(
             &mut self,
             request: impl tonic::IntoRequest<super::RecoverMetadataRequest>,
         ) -> std::result::Result<tonic::Response<super::AdminReply>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.api.v1.Broker/RecoverMetadata",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("raftline.api.v1.Broker", "RecoverMetadata"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.api.v1.Broker/RecoverMetadata";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Sets how strongly a broker is preferred as a partition leader.
         pub async fn prioritize_broker(
             &mut self,
             request: impl tonic::IntoRequest<super::PrioritizeBrokerRequest>,
         ) -> std::result::Result<tonic::Response<super::AdminReply>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.api.v1.Broker/PrioritizeBroker",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("raftline.api.v1.Broker", "PrioritizeBroker"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.api.v1.Broker/PrioritizeBroker";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Lists the groups of all coordinators, sorted by name.
         pub async fn list_consumer_groups(
@@ -3094,21 +2746,9 @@ pub mod broker_client {
             tonic::Response<super::ListConsumerGroupsReply>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.api.v1.Broker/ListConsumerGroups",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("raftline.api.v1.Broker", "ListConsumerGroups"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.api.v1.Broker/ListConsumerGroups";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Returns a group's state, its members and their assignments. Error: GROUP_NOT_FOUND.
         pub async fn describe_consumer_group(
@@ -3118,23 +2758,9 @@ pub mod broker_client {
             tonic::Response<super::DescribeConsumerGroupReply>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.api.v1.Broker/DescribeConsumerGroup",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(
-                    GrpcMethod::new("raftline.api.v1.Broker", "DescribeConsumerGroup"),
-                );
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.api.v1.Broker/DescribeConsumerGroup";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Joins a group, keeps the membership alive, reports owned partitions, or leaves (KIP-848). After UNKNOWN_MEMBER or
         /// FENCED_MEMBER_EPOCH, release all partitions and rejoin. GROUP_TYPE_MISMATCH means that the group has members that
@@ -3146,23 +2772,9 @@ pub mod broker_client {
             tonic::Response<super::ConsumerGroupHeartbeatReply>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.api.v1.Broker/ConsumerGroupHeartbeat",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(
-                    GrpcMethod::new("raftline.api.v1.Broker", "ConsumerGroupHeartbeat"),
-                );
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.api.v1.Broker/ConsumerGroupHeartbeat";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Waits up to 5 s until a consumer group member's next heartbeat would return a change, such as a new assignment. Has
         /// no side effects and may be cancelled.
@@ -3173,21 +2785,9 @@ pub mod broker_client {
             tonic::Response<super::HoldHeartbeatReply>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.api.v1.Broker/HoldHeartbeat",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("raftline.api.v1.Broker", "HoldHeartbeat"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.api.v1.Broker/HoldHeartbeat";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Commits offsets. A non-member may commit only while the group is empty, and otherwise gets GROUP_NOT_EMPTY. A
         /// member may get UNKNOWN_MEMBER, or STALE_MEMBER_EPOCH (send a heartbeat, then retry).
@@ -3198,21 +2798,9 @@ pub mod broker_client {
             tonic::Response<super::CommitOffsetsReply>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.api.v1.Broker/CommitOffsets",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("raftline.api.v1.Broker", "CommitOffsets"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.api.v1.Broker/CommitOffsets";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Returns committed offsets. A group that does not exist has none.
         pub async fn fetch_offsets(
@@ -3222,21 +2810,9 @@ pub mod broker_client {
             tonic::Response<super::FetchOffsetsReply>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.api.v1.Broker/FetchOffsets",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("raftline.api.v1.Broker", "FetchOffsets"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.api.v1.Broker/FetchOffsets";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Deletes committed offsets. Errors: GROUP_NOT_FOUND, GROUP_SUBSCRIBED_TO_TOPIC, GROUP_NOT_EMPTY.
         pub async fn delete_offsets(
@@ -3246,44 +2822,18 @@ pub mod broker_client {
             tonic::Response<super::DeleteOffsetsReply>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.api.v1.Broker/DeleteOffsets",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("raftline.api.v1.Broker", "DeleteOffsets"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.api.v1.Broker/DeleteOffsets";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Deletes an empty group and all its offsets. Errors: GROUP_NOT_FOUND, GROUP_NOT_EMPTY.
         pub async fn delete_consumer_group(
             &mut self,
             request: impl tonic::IntoRequest<super::DeleteConsumerGroupRequest>,
         ) -> std::result::Result<tonic::Response<super::AdminReply>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.api.v1.Broker/DeleteConsumerGroup",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(
-                    GrpcMethod::new("raftline.api.v1.Broker", "DeleteConsumerGroup"),
-                );
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.api.v1.Broker/DeleteConsumerGroup";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Takes over a transactional id: fences its earlier producers, and aborts their open transaction. Any broker can
         /// answer. Errors: INVALID_REQUEST, LIMIT_EXCEEDED, and PRODUCER_FENCED if `resumes` is set.
@@ -3294,21 +2844,9 @@ pub mod broker_client {
             tonic::Response<super::TransactionReply>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.api.v1.Broker/InitTransactions",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("raftline.api.v1.Broker", "InitTransactions"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.api.v1.Broker/InitTransactions";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Commits a group's offsets within a transaction. They take effect if the transaction commits. NOT_COORDINATOR names
         /// the group's coordinator. Errors: those of CommitOffsets, PRODUCER_FENCED, UNKNOWN_PRODUCER_ID and
@@ -3320,23 +2858,9 @@ pub mod broker_client {
             tonic::Response<super::CommitOffsetsReply>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.api.v1.Broker/CommitTransactionOffsets",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(
-                    GrpcMethod::new("raftline.api.v1.Broker", "CommitTransactionOffsets"),
-                );
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.api.v1.Broker/CommitTransactionOffsets";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Commits or aborts a transaction, and responds once that decision is durable. NOT_COORDINATOR names the transaction
         /// coordinator. Errors: PRODUCER_FENCED, UNKNOWN_PRODUCER_ID, and INVALID_TRANSACTION_STATE for a commit of a
@@ -3348,21 +2872,9 @@ pub mod broker_client {
             tonic::Response<super::TransactionReply>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.api.v1.Broker/EndTransaction",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("raftline.api.v1.Broker", "EndTransaction"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.api.v1.Broker/EndTransaction";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Lists the transactional ids of all coordinators that the client may describe, sorted by id.
         pub async fn list_transactions(
@@ -3372,21 +2884,9 @@ pub mod broker_client {
             tonic::Response<super::ListTransactionsReply>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.api.v1.Broker/ListTransactions",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("raftline.api.v1.Broker", "ListTransactions"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.api.v1.Broker/ListTransactions";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Returns a transactional id's current or last transaction. Any broker can answer. Error: TRANSACTION_NOT_FOUND.
         pub async fn describe_transaction(
@@ -3396,23 +2896,9 @@ pub mod broker_client {
             tonic::Response<super::DescribeTransactionReply>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.api.v1.Broker/DescribeTransaction",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(
-                    GrpcMethod::new("raftline.api.v1.Broker", "DescribeTransaction"),
-                );
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.api.v1.Broker/DescribeTransaction";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Aborts a transactional id's ongoing transaction, as a timeout would. Any broker can answer. Errors:
         /// TRANSACTION_NOT_FOUND, and INVALID_TRANSACTION_STATE if no transaction is ongoing.
@@ -3420,21 +2906,9 @@ pub mod broker_client {
             &mut self,
             request: impl tonic::IntoRequest<super::AbortTransactionRequest>,
         ) -> std::result::Result<tonic::Response<super::AdminReply>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.api.v1.Broker/AbortTransaction",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("raftline.api.v1.Broker", "AbortTransaction"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.api.v1.Broker/AbortTransaction";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Returns the idempotent and transactional producers that a partition knows. NOT_LEADER names the broker to retry at.
         pub async fn describe_producers(
@@ -3444,21 +2918,9 @@ pub mod broker_client {
             tonic::Response<super::DescribeProducersReply>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.api.v1.Broker/DescribeProducers",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("raftline.api.v1.Broker", "DescribeProducers"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.api.v1.Broker/DescribeProducers";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Aborts a hanging transaction, which no coordinator will end, in one partition. NOT_LEADER names the broker to retry
         /// at. INVALID_TRANSACTION_STATE if the producer has no open transaction there, or if the transaction is not hanging.
@@ -3466,26 +2928,9 @@ pub mod broker_client {
             &mut self,
             request: impl tonic::IntoRequest<super::AbortPartitionTransactionRequest>,
         ) -> std::result::Result<tonic::Response<super::AdminReply>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.api.v1.Broker/AbortPartitionTransaction",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(
-                    GrpcMethod::new(
-                        "raftline.api.v1.Broker",
-                        "AbortPartitionTransaction",
-                    ),
-                );
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.api.v1.Broker/AbortPartitionTransaction";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Registers a schema as the next version of a subject, or returns the existing version.
         pub async fn register_schema(
@@ -3495,21 +2940,9 @@ pub mod broker_client {
             tonic::Response<super::RegisterSchemaReply>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.api.v1.Broker/RegisterSchema",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("raftline.api.v1.Broker", "RegisterSchema"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.api.v1.Broker/RegisterSchema";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Checks a schema's compatibility without registering it.
         pub async fn check_schema(
@@ -3519,41 +2952,17 @@ pub mod broker_client {
             tonic::Response<super::CheckSchemaReply>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.api.v1.Broker/CheckSchema",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("raftline.api.v1.Broker", "CheckSchema"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.api.v1.Broker/CheckSchema";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         pub async fn get_schema(
             &mut self,
             request: impl tonic::IntoRequest<super::GetSchemaRequest>,
         ) -> std::result::Result<tonic::Response<super::GetSchemaReply>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.api.v1.Broker/GetSchema",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("raftline.api.v1.Broker", "GetSchema"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.api.v1.Broker/GetSchema";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         pub async fn list_subjects(
             &mut self,
@@ -3562,21 +2971,9 @@ pub mod broker_client {
             tonic::Response<super::ListSubjectsReply>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.api.v1.Broker/ListSubjects",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("raftline.api.v1.Broker", "ListSubjects"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.api.v1.Broker/ListSubjects";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Soft-deletes versions, which remain readable by id, or permanently deletes soft-deleted versions.
         pub async fn delete_schema(
@@ -3586,21 +2983,9 @@ pub mod broker_client {
             tonic::Response<super::DeleteSchemaReply>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.api.v1.Broker/DeleteSchema",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("raftline.api.v1.Broker", "DeleteSchema"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.api.v1.Broker/DeleteSchema";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Returns a subject's compatibility level and mode.
         pub async fn describe_subject(
@@ -3610,41 +2995,17 @@ pub mod broker_client {
             tonic::Response<super::DescribeSubjectReply>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.api.v1.Broker/DescribeSubject",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("raftline.api.v1.Broker", "DescribeSubject"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.api.v1.Broker/DescribeSubject";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         pub async fn alter_subject(
             &mut self,
             request: impl tonic::IntoRequest<super::AlterSubjectRequest>,
         ) -> std::result::Result<tonic::Response<super::AdminReply>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.api.v1.Broker/AlterSubject",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("raftline.api.v1.Broker", "AlterSubject"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.api.v1.Broker/AlterSubject";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Users, ACLs and quotas, since feature level 10. Listings include every acknowledged change, and changes are
         /// idempotent. docs/security.md lists the permission that each method needs.
@@ -3652,104 +3013,44 @@ pub mod broker_client {
             &mut self,
             request: impl tonic::IntoRequest<super::ListUsersRequest>,
         ) -> std::result::Result<tonic::Response<super::ListUsersReply>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.api.v1.Broker/ListUsers",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("raftline.api.v1.Broker", "ListUsers"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.api.v1.Broker/ListUsers";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Replaces a user's credentials. An empty list deletes the user. INVALID_REQUEST describes an invalid credential.
         pub async fn set_user(
             &mut self,
             request: impl tonic::IntoRequest<super::SetUserRequest>,
         ) -> std::result::Result<tonic::Response<super::AdminReply>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.api.v1.Broker/SetUser",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("raftline.api.v1.Broker", "SetUser"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.api.v1.Broker/SetUser";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         pub async fn list_acls(
             &mut self,
             request: impl tonic::IntoRequest<super::ListAclsRequest>,
         ) -> std::result::Result<tonic::Response<super::ListAclsReply>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.api.v1.Broker/ListAcls",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("raftline.api.v1.Broker", "ListAcls"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.api.v1.Broker/ListAcls";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Creates and deletes ACLs. If any ACL is malformed, returns INVALID_REQUEST and changes nothing.
         pub async fn alter_acls(
             &mut self,
             request: impl tonic::IntoRequest<super::AlterAclsRequest>,
         ) -> std::result::Result<tonic::Response<super::AdminReply>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.api.v1.Broker/AlterAcls",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("raftline.api.v1.Broker", "AlterAcls"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.api.v1.Broker/AlterAcls";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Returns the decision that this broker would make if it enforced ACLs, and the reason.
         pub async fn test_acl(
             &mut self,
             request: impl tonic::IntoRequest<super::TestAclRequest>,
         ) -> std::result::Result<tonic::Response<super::TestAclReply>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.api.v1.Broker/TestAcl",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("raftline.api.v1.Broker", "TestAcl"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.api.v1.Broker/TestAcl";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         pub async fn list_quotas(
             &mut self,
@@ -3758,41 +3059,17 @@ pub mod broker_client {
             tonic::Response<super::ListQuotasReply>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.api.v1.Broker/ListQuotas",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("raftline.api.v1.Broker", "ListQuotas"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.api.v1.Broker/ListQuotas";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         pub async fn alter_quotas(
             &mut self,
             request: impl tonic::IntoRequest<super::AlterQuotasRequest>,
         ) -> std::result::Result<tonic::Response<super::AdminReply>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.api.v1.Broker/AlterQuotas",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("raftline.api.v1.Broker", "AlterQuotas"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.api.v1.Broker/AlterQuotas";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         pub async fn list_table_bindings(
             &mut self,
@@ -3801,42 +3078,18 @@ pub mod broker_client {
             tonic::Response<super::ListTableBindingsReply>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.api.v1.Broker/ListTableBindings",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("raftline.api.v1.Broker", "ListTableBindings"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.api.v1.Broker/ListTableBindings";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Chooses the table that the etcd or Redis listener serves to a user. Grants no permission. Needs feature level 16.
         pub async fn bind_table(
             &mut self,
             request: impl tonic::IntoRequest<super::TableBinding>,
         ) -> std::result::Result<tonic::Response<super::AdminReply>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.api.v1.Broker/BindTable",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("raftline.api.v1.Broker", "BindTable"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.api.v1.Broker/BindTable";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
     }
 }

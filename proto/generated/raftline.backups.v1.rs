@@ -521,21 +521,9 @@ pub mod backups_client {
             tonic::Response<super::CreateBackupResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.backups.v1.Backups/CreateBackup",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("raftline.backups.v1.Backups", "CreateBackup"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.backups.v1.Backups/CreateBackup";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Lists the backups, oldest first.
         pub async fn list_backups(
@@ -545,21 +533,9 @@ pub mod backups_client {
             tonic::Response<super::ListBackupsResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.backups.v1.Backups/ListBackups",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("raftline.backups.v1.Backups", "ListBackups"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.backups.v1.Backups/ListBackups";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Returns a backup's contents, and the topics that it leaves out.
         pub async fn describe_backup(
@@ -569,23 +545,9 @@ pub mod backups_client {
             tonic::Response<super::DescribeBackupResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.backups.v1.Backups/DescribeBackup",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(
-                    GrpcMethod::new("raftline.backups.v1.Backups", "DescribeBackup"),
-                );
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.backups.v1.Backups/DescribeBackup";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Returns the progress of uploads, without contacting the bucket.
         pub async fn describe_bucket(
@@ -595,23 +557,9 @@ pub mod backups_client {
             tonic::Response<super::DescribeBucketResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.backups.v1.Backups/DescribeBucket",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(
-                    GrpcMethod::new("raftline.backups.v1.Backups", "DescribeBucket"),
-                );
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.backups.v1.Backups/DescribeBucket";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Checks some objects, and compares them with the leaders' replicas. Repeat the call with the returned cursor until
         /// `done` is set.
@@ -622,21 +570,9 @@ pub mod backups_client {
             tonic::Response<super::VerifyBucketResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.backups.v1.Backups/VerifyBucket",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("raftline.backups.v1.Backups", "VerifyBucket"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.backups.v1.Backups/VerifyBucket";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Deletes expired backups and unused objects now. Poll as for CreateBackup, until `done` is set.
         pub async fn clean_bucket(
@@ -646,21 +582,9 @@ pub mod backups_client {
             tonic::Response<super::CleanBucketResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.backups.v1.Backups/CleanBucket",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("raftline.backups.v1.Backups", "CleanBucket"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.backups.v1.Backups/CleanBucket";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Creates a topic, which the brokers then fill from a backup. It is read-only until they have finished.
         pub async fn restore_topic(
@@ -670,21 +594,9 @@ pub mod backups_client {
             tonic::Response<super::RestoreTopicResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.backups.v1.Backups/RestoreTopic",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("raftline.backups.v1.Backups", "RestoreTopic"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.backups.v1.Backups/RestoreTopic";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Returns the progress of a topic's restore.
         pub async fn describe_topic_restore(
@@ -694,75 +606,27 @@ pub mod backups_client {
             tonic::Response<super::DescribeTopicRestoreResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.backups.v1.Backups/DescribeTopicRestore",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(
-                    GrpcMethod::new(
-                        "raftline.backups.v1.Backups",
-                        "DescribeTopicRestore",
-                    ),
-                );
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.backups.v1.Backups/DescribeTopicRestore";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Returns the settings of backups that are in force.
         pub async fn describe_backup_settings(
             &mut self,
             request: impl tonic::IntoRequest<super::DescribeBackupSettingsRequest>,
         ) -> std::result::Result<tonic::Response<super::BackupSettings>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.backups.v1.Backups/DescribeBackupSettings",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(
-                    GrpcMethod::new(
-                        "raftline.backups.v1.Backups",
-                        "DescribeBackupSettings",
-                    ),
-                );
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.backups.v1.Backups/DescribeBackupSettings";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Stores settings in the metadata, where they override the brokers' options. Since feature level 17.
         pub async fn configure_backups(
             &mut self,
             request: impl tonic::IntoRequest<super::ConfigureBackupsRequest>,
         ) -> std::result::Result<tonic::Response<super::BackupSettings>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.backups.v1.Backups/ConfigureBackups",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(
-                    GrpcMethod::new("raftline.backups.v1.Backups", "ConfigureBackups"),
-                );
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.backups.v1.Backups/ConfigureBackups";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Makes the bucket with which all brokers were started the cluster's own. Poll as for CreateBackup, until `done` is
         /// set.
@@ -773,21 +637,9 @@ pub mod backups_client {
             tonic::Response<super::AdoptBucketResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.backups.v1.Backups/AdoptBucket",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("raftline.backups.v1.Backups", "AdoptBucket"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.backups.v1.Backups/AdoptBucket";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
     }
 }

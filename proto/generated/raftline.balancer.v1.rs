@@ -462,63 +462,27 @@ pub mod balancer_client {
             tonic::Response<super::DescribeResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.balancer.v1.Balancer/Describe",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("raftline.balancer.v1.Balancer", "Describe"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.balancer.v1.Balancer/Describe";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Returns the moves for a task, based on fresh load reports. It changes nothing.
         pub async fn plan(
             &mut self,
             request: impl tonic::IntoRequest<super::PlanRequest>,
         ) -> std::result::Result<tonic::Response<super::PlanResponse>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.balancer.v1.Balancer/Plan",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("raftline.balancer.v1.Balancer", "Plan"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.balancer.v1.Balancer/Plan";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Requests a rebalance, unless one is already requested. The controller finishes it without the caller.
         pub async fn start(
             &mut self,
             request: impl tonic::IntoRequest<super::StartRequest>,
         ) -> std::result::Result<tonic::Response<super::StartResponse>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.balancer.v1.Balancer/Start",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("raftline.balancer.v1.Balancer", "Start"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.balancer.v1.Balancer/Start";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Cancels the rebalance and its running copies, except those that restore lost replicas. For one cooldown, the
         /// automatic mode then only restores lost replicas, and relieves disks and memory.
@@ -526,21 +490,9 @@ pub mod balancer_client {
             &mut self,
             request: impl tonic::IntoRequest<super::CancelRequest>,
         ) -> std::result::Result<tonic::Response<super::CancelResponse>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.balancer.v1.Balancer/Cancel",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("raftline.balancer.v1.Balancer", "Cancel"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.balancer.v1.Balancer/Cancel";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Changes the settings that are set in the request.
         pub async fn configure(
@@ -550,21 +502,9 @@ pub mod balancer_client {
             tonic::Response<super::ConfigureResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.balancer.v1.Balancer/Configure",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("raftline.balancer.v1.Balancer", "Configure"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.balancer.v1.Balancer/Configure";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
     }
 }

@@ -707,21 +707,9 @@ pub mod links_client {
             tonic::Response<super::CheckLinkResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.links.v1.Links/CheckLink",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("raftline.links.v1.Links", "CheckLink"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.links.v1.Links/CheckLink";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Creates a link, whose topics appear shortly afterwards. Repeating the same request succeeds.
         pub async fn create_link(
@@ -731,21 +719,9 @@ pub mod links_client {
             tonic::Response<super::CreateLinkResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.links.v1.Links/CreateLink",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("raftline.links.v1.Links", "CreateLink"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.links.v1.Links/CreateLink";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Changes a link's settings. A topic that is already linked stays linked, even if the new patterns do not match it.
         pub async fn update_link(
@@ -755,21 +731,9 @@ pub mod links_client {
             tonic::Response<super::UpdateLinkResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.links.v1.Links/UpdateLink",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("raftline.links.v1.Links", "UpdateLink"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.links.v1.Links/UpdateLink";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Lists the links by name.
         pub async fn list_links(
@@ -779,21 +743,9 @@ pub mod links_client {
             tonic::Response<super::ListLinksResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.links.v1.Links/ListLinks",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("raftline.links.v1.Links", "ListLinks"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.links.v1.Links/ListLinks";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Returns a link's progress and problems, without contacting the source.
         pub async fn describe_link(
@@ -803,21 +755,9 @@ pub mod links_client {
             tonic::Response<super::DescribeLinkResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.links.v1.Links/DescribeLink",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("raftline.links.v1.Links", "DescribeLink"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.links.v1.Links/DescribeLink";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Stops copying records and metadata. The topics stay read-only.
         pub async fn pause_link(
@@ -827,21 +767,9 @@ pub mod links_client {
             tonic::Response<super::PauseLinkResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.links.v1.Links/PauseLink",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("raftline.links.v1.Links", "PauseLink"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.links.v1.Links/PauseLink";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Resumes a paused link, and makes its stopped partitions try again.
         pub async fn resume_link(
@@ -851,21 +779,9 @@ pub mod links_client {
             tonic::Response<super::ResumeLinkResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.links.v1.Links/ResumeLink",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("raftline.links.v1.Links", "ResumeLink"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.links.v1.Links/ResumeLink";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Compares a part of one partition with the source. Repeat the call with the returned cursor until `done` is set.
         pub async fn verify_link(
@@ -875,21 +791,9 @@ pub mod links_client {
             tonic::Response<super::VerifyLinkResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.links.v1.Links/VerifyLink",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("raftline.links.v1.Links", "VerifyLink"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.links.v1.Links/VerifyLink";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Makes topics writable if nothing would be lost. Repeat the call until the state is DONE. Once the state is ENDING,
         /// the controller finishes without the caller.
@@ -900,21 +804,9 @@ pub mod links_client {
             tonic::Response<super::CutoverResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.links.v1.Links/PromoteLink",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("raftline.links.v1.Links", "PromoteLink"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.links.v1.Links/PromoteLink";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Makes topics writable without contacting the source. Records that are not copied yet are lost. Poll as above.
         pub async fn failover_link(
@@ -924,21 +816,9 @@ pub mod links_client {
             tonic::Response<super::CutoverResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.links.v1.Links/FailoverLink",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("raftline.links.v1.Links", "FailoverLink"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.links.v1.Links/FailoverLink";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Turns a promoted link between two Raftline clusters around, without copying again:
         ///
@@ -955,21 +835,9 @@ pub mod links_client {
             tonic::Response<super::ReverseLinkResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.links.v1.Links/ReverseLink",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("raftline.links.v1.Links", "ReverseLink"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.links.v1.Links/ReverseLink";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Deletes a link. Each of its topics must be promoted, failed over or deleted first.
         pub async fn delete_link(
@@ -979,21 +847,9 @@ pub mod links_client {
             tonic::Response<super::DeleteLinkResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.links.v1.Links/DeleteLink",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("raftline.links.v1.Links", "DeleteLink"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.links.v1.Links/DeleteLink";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
     }
 }

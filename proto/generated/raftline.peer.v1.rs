@@ -2108,21 +2108,9 @@ pub mod peer_client {
             tonic::Response<super::CoordinateReply>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.peer.v1.Peer/Coordinate",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("raftline.peer.v1.Peer", "Coordinate"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.peer.v1.Peer/Coordinate";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
     }
 }
@@ -2394,23 +2382,9 @@ pub mod forwarding_client {
             tonic::Response<super::ConsumerGroupReply>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.peer.v1.Forwarding/AskConsumerGroup",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(
-                    GrpcMethod::new("raftline.peer.v1.Forwarding", "AskConsumerGroup"),
-                );
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.peer.v1.Forwarding/AskConsumerGroup";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Lists the consumer groups that this broker coordinates.
         pub async fn list_consumer_groups(
@@ -2420,23 +2394,9 @@ pub mod forwarding_client {
             tonic::Response<super::ListConsumerGroupsReply>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.peer.v1.Forwarding/ListConsumerGroups",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(
-                    GrpcMethod::new("raftline.peer.v1.Forwarding", "ListConsumerGroups"),
-                );
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.peer.v1.Forwarding/ListConsumerGroups";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Starts a leadership transfer for a partition that this broker leads.
         pub async fn transfer_leadership(
@@ -2446,23 +2406,9 @@ pub mod forwarding_client {
             tonic::Response<super::TransferLeadershipReply>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.peer.v1.Forwarding/TransferLeadership",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(
-                    GrpcMethod::new("raftline.peer.v1.Forwarding", "TransferLeadership"),
-                );
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.peer.v1.Forwarding/TransferLeadership";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Returns this broker's copy of the metadata, as the parts of a snapshot.
         pub async fn read_metadata(
@@ -2494,21 +2440,9 @@ pub mod forwarding_client {
             &mut self,
             request: impl tonic::IntoRequest<super::ReadEndsRequest>,
         ) -> std::result::Result<tonic::Response<super::ReadEndsReply>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.peer.v1.Forwarding/ReadEnds",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("raftline.peer.v1.Forwarding", "ReadEnds"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.peer.v1.Forwarding/ReadEnds";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Returns the Raft terms of all replicas on this broker, for a peer that has lost its saved terms and votes.
         /// UNAVAILABLE while any term is unknown. Since feature level 7.
@@ -2516,21 +2450,9 @@ pub mod forwarding_client {
             &mut self,
             request: impl tonic::IntoRequest<super::ReadTermsRequest>,
         ) -> std::result::Result<tonic::Response<super::ReadTermsReply>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.peer.v1.Forwarding/ReadTerms",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("raftline.peer.v1.Forwarding", "ReadTerms"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.peer.v1.Forwarding/ReadTerms";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Returns the cluster state that a joining broker needs. FAILED_PRECONDITION if it cannot join yet. Since feature level 6.
         pub async fn describe_members(
@@ -2540,23 +2462,9 @@ pub mod forwarding_client {
             tonic::Response<super::DescribeMembersReply>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.peer.v1.Forwarding/DescribeMembers",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(
-                    GrpcMethod::new("raftline.peer.v1.Forwarding", "DescribeMembers"),
-                );
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.peer.v1.Forwarding/DescribeMembers";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Appends to the audit topic, if this broker leads it. UNAVAILABLE if the batch is not known to be committed. Since
         /// feature level 10.
@@ -2567,42 +2475,18 @@ pub mod forwarding_client {
             tonic::Response<super::AppendAuditReply>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.peer.v1.Forwarding/AppendAudit",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("raftline.peer.v1.Forwarding", "AppendAudit"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.peer.v1.Forwarding/AppendAudit";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Serves another broker's console: returns data about this broker, or writes to a partition that it leads.
         pub async fn inspect(
             &mut self,
             request: impl tonic::IntoRequest<super::InspectRequest>,
         ) -> std::result::Result<tonic::Response<super::InspectReply>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.peer.v1.Forwarding/Inspect",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("raftline.peer.v1.Forwarding", "Inspect"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.peer.v1.Forwarding/Inspect";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Runs a management operation for another broker, which has checked the client's permissions. Brokers that support
         /// only feature level 16 or lower answer UNIMPLEMENTED.
@@ -2610,21 +2494,9 @@ pub mod forwarding_client {
             &mut self,
             request: impl tonic::IntoRequest<super::OperationRequest>,
         ) -> std::result::Result<tonic::Response<super::OperationReply>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.peer.v1.Forwarding/RunOperation",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("raftline.peer.v1.Forwarding", "RunOperation"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.peer.v1.Forwarding/RunOperation";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Passes requests to this broker's state machines. Replies may overtake each other. Since feature level 11.
         pub async fn ask_machines(

@@ -434,23 +434,9 @@ pub mod queues_client {
             tonic::Response<super::ShareGroupHeartbeatReply>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.queues.v1.Queues/ShareGroupHeartbeat",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(
-                    GrpcMethod::new("raftline.queues.v1.Queues", "ShareGroupHeartbeat"),
-                );
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.queues.v1.Queues/ShareGroupHeartbeat";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Fetches and acknowledges records of the partitions that this broker leads. The stream holds the locks: when it ends
         /// or its connection breaks, the broker releases its records. After the client has closed its side, the broker answers
@@ -490,21 +476,9 @@ pub mod queues_client {
             tonic::Response<super::ListShareGroupsReply>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.queues.v1.Queues/ListShareGroups",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("raftline.queues.v1.Queues", "ListShareGroups"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.queues.v1.Queues/ListShareGroups";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Returns a group's members and its progress in each partition. Error: GROUP_NOT_FOUND.
         pub async fn describe_share_group(
@@ -514,23 +488,9 @@ pub mod queues_client {
             tonic::Response<super::DescribeShareGroupReply>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.queues.v1.Queues/DescribeShareGroup",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(
-                    GrpcMethod::new("raftline.queues.v1.Queues", "DescribeShareGroup"),
-                );
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.queues.v1.Queues/DescribeShareGroup";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Sets start offsets, forgets the unfinished records of those partitions, and creates the group if necessary. Errors:
         /// GROUP_NOT_EMPTY, GROUP_TYPE_MISMATCH, UNKNOWN_TOPIC_OR_PARTITION.
@@ -541,21 +501,9 @@ pub mod queues_client {
             tonic::Response<crate::api::AdminReply>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.queues.v1.Queues/ResetShareGroup",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("raftline.queues.v1.Queues", "ResetShareGroup"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.queues.v1.Queues/ResetShareGroup";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Deletes a group's progress in some topics. Errors: GROUP_NOT_FOUND, GROUP_NOT_EMPTY, UNKNOWN_TOPIC_OR_PARTITION.
         pub async fn delete_share_group_offsets(
@@ -565,26 +513,9 @@ pub mod queues_client {
             tonic::Response<crate::api::AdminReply>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.queues.v1.Queues/DeleteShareGroupOffsets",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(
-                    GrpcMethod::new(
-                        "raftline.queues.v1.Queues",
-                        "DeleteShareGroupOffsets",
-                    ),
-                );
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.queues.v1.Queues/DeleteShareGroupOffsets";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Deletes a group and its progress, but not its configs. Errors: GROUP_NOT_FOUND, GROUP_NOT_EMPTY.
         pub async fn delete_share_group(
@@ -594,23 +525,9 @@ pub mod queues_client {
             tonic::Response<crate::api::AdminReply>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.queues.v1.Queues/DeleteShareGroup",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(
-                    GrpcMethod::new("raftline.queues.v1.Queues", "DeleteShareGroup"),
-                );
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.queues.v1.Queues/DeleteShareGroup";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Returns every config of a group, with its default and documentation. The group need not exist.
         pub async fn describe_group_configs(
@@ -620,23 +537,9 @@ pub mod queues_client {
             tonic::Response<super::DescribeGroupConfigsReply>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.queues.v1.Queues/DescribeGroupConfigs",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(
-                    GrpcMethod::new("raftline.queues.v1.Queues", "DescribeGroupConfigs"),
-                );
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.queues.v1.Queues/DescribeGroupConfigs";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Sets or resets group configs atomically. The group need not exist. Error: INVALID_CONFIG.
         pub async fn alter_group_configs(
@@ -646,23 +549,9 @@ pub mod queues_client {
             tonic::Response<crate::api::AdminReply>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.queues.v1.Queues/AlterGroupConfigs",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(
-                    GrpcMethod::new("raftline.queues.v1.Queues", "AlterGroupConfigs"),
-                );
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/raftline.queues.v1.Queues/AlterGroupConfigs";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
     }
 }

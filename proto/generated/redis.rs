@@ -557,62 +557,26 @@ pub mod redis_tables_client {
             &mut self,
             request: impl tonic::IntoRequest<super::ExecuteRequest>,
         ) -> std::result::Result<tonic::Response<super::ExecuteReply>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/redis.RedisTables/ExecuteCommands",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("redis.RedisTables", "ExecuteCommands"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/redis.RedisTables/ExecuteCommands";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         pub async fn describe_regions(
             &mut self,
             request: impl tonic::IntoRequest<super::DescribeRequest>,
         ) -> std::result::Result<tonic::Response<super::DescribeReply>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/redis.RedisTables/DescribeRegions",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("redis.RedisTables", "DescribeRegions"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/redis.RedisTables/DescribeRegions";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Starts a split. It is complete when DescribeRegions lists the new region.
         pub async fn split_region(
             &mut self,
             request: impl tonic::IntoRequest<super::SplitRequest>,
         ) -> std::result::Result<tonic::Response<super::SplitReply>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/redis.RedisTables/SplitRegion",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("redis.RedisTables", "SplitRegion"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/redis.RedisTables/SplitRegion";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
     }
 }

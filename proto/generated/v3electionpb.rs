@@ -151,21 +151,9 @@ pub mod election_client {
             tonic::Response<super::CampaignResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/v3electionpb.Election/Campaign",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("v3electionpb.Election", "Campaign"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/v3electionpb.Election/Campaign";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Changes the value that the elected caller publishes.
         pub async fn proclaim(
@@ -175,42 +163,18 @@ pub mod election_client {
             tonic::Response<super::ProclaimResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/v3electionpb.Election/Proclaim",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("v3electionpb.Election", "Proclaim"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/v3electionpb.Election/Proclaim";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Returns the key and value of the elected candidate.
         pub async fn leader(
             &mut self,
             request: impl tonic::IntoRequest<super::LeaderRequest>,
         ) -> std::result::Result<tonic::Response<super::LeaderResponse>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/v3electionpb.Election/Leader",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("v3electionpb.Election", "Leader"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/v3electionpb.Election/Leader";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Streams the key and value of the elected candidate whenever they change.
         pub async fn observe(
@@ -242,21 +206,9 @@ pub mod election_client {
             &mut self,
             request: impl tonic::IntoRequest<super::ResignRequest>,
         ) -> std::result::Result<tonic::Response<super::ResignResponse>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static(
-                "/v3electionpb.Election/Resign",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("v3electionpb.Election", "Resign"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/v3electionpb.Election/Resign";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
     }
 }

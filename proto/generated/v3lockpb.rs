@@ -110,36 +110,18 @@ pub mod lock_client {
             &mut self,
             request: impl tonic::IntoRequest<super::LockRequest>,
         ) -> std::result::Result<tonic::Response<super::LockResponse>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static("/v3lockpb.Lock/Lock");
-            let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("v3lockpb.Lock", "Lock"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/v3lockpb.Lock/Lock";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Releases a lock, and wakes the next waiter.
         pub async fn unlock(
             &mut self,
             request: impl tonic::IntoRequest<super::UnlockRequest>,
         ) -> std::result::Result<tonic::Response<super::UnlockResponse>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let path = http::uri::PathAndQuery::from_static("/v3lockpb.Lock/Unlock");
-            let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("v3lockpb.Lock", "Unlock"));
-            crate::unary::call(&mut self.inner, req, path).await
+            let (req, codec, unbox) = crate::unary::prepare(request.into_request());
+            let path = "/v3lockpb.Lock/Unlock";
+            unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
     }
 }

@@ -10,7 +10,7 @@ use tonic::body::Body;
 use tonic::client::{Grpc, GrpcService};
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic::codegen::http::uri::PathAndQuery;
-use tonic::codegen::{Body as HttpBody, BoxFuture, StdError};
+use tonic::codegen::{Body as HttpBody, BoxFuture, GrpcMethod, StdError};
 use tonic::server::UnaryService;
 use tonic::{Request, Response, Status};
 use tonic_prost::{ProstDecoder, ProstEncoder};
@@ -23,23 +23,52 @@ type Outgoing = Box<dyn FnOnce(&mut EncodeBuf<'_>) -> Result<(), Status> + Send 
 
 type Reply = BoxFuture<Response<Outgoing>, Status>;
 
-/// Sends a client's request, and returns the response.
-pub(crate) async fn call<Channel, Sent, Received>(
-    client: &mut Grpc<Channel>,
+/// The function that gives a response its message type again.
+type Unbox<M> = fn(Result<Response<Incoming>, Status>) -> Result<Response<M>, Status>;
+
+/// Boxes a client's request for [`call`]. Also returns its codec, and the function that unboxes its response.
+pub(crate) fn prepare<Sent, Received>(
     request: Request<Sent>,
-    path: PathAndQuery,
-) -> Result<Response<Received>, Status>
+) -> (Request<Outgoing>, BoxCodec, Unbox<Received>)
 where
-    Channel: GrpcService<Body>,
-    Channel::ResponseBody: HttpBody + Send + 'static,
-    <Channel::ResponseBody as HttpBody>::Error: Into<StdError>,
     Sent: Message + 'static,
     Received: Message + Default + 'static,
 {
-    let codec = BoxCodec::decoding::<Received>();
-    let response = client.unary(request.map(outgoing), path, codec).await?;
+    let unbox: Unbox<Received> = |response| Ok(response?.map(downcast));
+    (
+        request.map(outgoing),
+        BoxCodec::decoding::<Received>(),
+        unbox,
+    )
+}
 
-    Ok(response.map(downcast))
+/// Sends a client's request to the method at `path`, which is `/service/method`, and returns the response.
+pub(crate) async fn call<Channel>(
+    client: &mut Grpc<Channel>,
+    mut request: Request<Outgoing>,
+    path: &'static str,
+    codec: BoxCodec,
+) -> Result<Response<Incoming>, Status>
+where
+    Channel: GrpcService<Body>,
+    Channel::Error: Into<StdError>,
+    Channel::ResponseBody: HttpBody + Send + 'static,
+    <Channel::ResponseBody as HttpBody>::Error: Into<StdError>,
+{
+    if let Err(error) = client.ready().await {
+        let error: StdError = error.into();
+        return Err(Status::unknown(format!("Service was not ready: {error}")));
+    }
+
+    if let Some((service, method)) = path[1..].split_once('/') {
+        request
+            .extensions_mut()
+            .insert(GrpcMethod::new(service, method));
+    }
+
+    client
+        .unary(request, PathAndQuery::from_static(path), codec)
+        .await
 }
 
 /// Wraps a server's method, and returns it with the codec that it needs.

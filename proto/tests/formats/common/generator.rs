@@ -158,7 +158,7 @@ fn without_async_trait(code: &str) -> String {
 fn with_boxed_unary_calls(code: &str) -> String {
     const CODEC: &str = "let codec = tonic_prost::ProstCodec::default();";
     const SERVER_CALL: &str = "grpc.unary(method, req)";
-    const CLIENT_CALL: &str = "self.inner.unary(req, path, codec)";
+    const CLIENT_CALL: &str = "self.inner.unary(req, path, codec).await";
 
     // Each method creates its codec, and then makes its call.
     let mut parts = code.split(CODEC);
@@ -168,9 +168,20 @@ fn with_boxed_unary_calls(code: &str) -> String {
         if part.contains(SERVER_CALL) {
             output.push_str("let (codec, method) = crate::unary::boxed(method);");
             output.push_str(part);
-        } else if part.contains(CLIENT_CALL) {
-            let call = "crate::unary::call(&mut self.inner, req, path)";
-            output.push_str(&part.trim_start().replace(CLIENT_CALL, call));
+        } else if let Some((body, rest)) = part.split_once(CLIENT_CALL) {
+            // The whole body is replaced. It starts by waiting for the channel, and then names the path.
+            let start = output.rfind("self.inner").expect("the method waits");
+            let path = body.split('"').nth(1).expect("the method has a path");
+            let lines = [
+                "let (req, codec, unbox) = crate::unary::prepare(request.into_request());",
+                format!("let path = \"{path}\";").as_str(),
+                "unbox(crate::unary::call(&mut self.inner, req, path, codec).await)",
+            ]
+            .join("\n            ");
+
+            output.truncate(start);
+            output.push_str(&lines);
+            output.push_str(rest);
         } else {
             output.push_str(CODEC);
             output.push_str(part);
