@@ -22,6 +22,7 @@ use raftline_machines::progress::Activity;
 use raftline_peer::machine_stream::{CallKind, Unanswered};
 use raftline_proto::access::{Operation, Resource};
 use raftline_proto::ids::{GroupId, NodeId};
+use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::time::Monotonic;
 use raftline_shard::controller::group_configs::authors::Author;
 use raftline_shard::image::access::UserGroups;
@@ -56,8 +57,8 @@ impl Applications {
     ) -> Arc<Self> {
         let counts: BTreeMap<String, Arc<Counts>> = factories
             .keys()
-            .map(|name| (name.clone(), Arc::default()))
-            .collect();
+            .map(|name| (name.clone(), Arc::<Counts>::default()))
+            .collect_map();
 
         let shared_counts = counts.clone();
         let machines = registry.register(MachineKind {

@@ -16,7 +16,7 @@ use raftline_proto::ids::{GroupId, NodeId, Term};
 use raftline_raft::types::Role;
 use raftline_shard::types::ControllerError;
 use serde::de::DeserializeOwned;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
@@ -27,7 +27,7 @@ pub struct Forwarder {
     peers: Peers,
     clock: Clock,
     /// The open connection to each broker, with the address that was dialled.
-    connected: Mutex<BTreeMap<NodeId, (String, RemoteBroker)>>,
+    connected: Mutex<HashMap<NodeId, (String, RemoteBroker)>>,
     /// A weak reference, because the handler owns the services.
     inquiry_handler: OnceLock<Weak<dyn InquiryHandler>>,
 }

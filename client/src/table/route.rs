@@ -11,7 +11,7 @@ use crate::limits::{
 use crate::task::in_own_task;
 use parking_lot::Mutex;
 use raftline_proto::api;
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use tokio::time::Instant;
 
 /// The choice of broker that all clones of a table handle share.
@@ -20,7 +20,7 @@ pub(super) struct Route {
     /// The address in use, and the time at which to choose again.
     chosen: Mutex<Option<(String, Instant)>>,
     /// The time of the latest failure at each address that failed recently.
-    failures: Mutex<BTreeMap<String, Instant>>,
+    failures: Mutex<HashMap<String, Instant>>,
     /// Held during a lookup, so that concurrent requests share its result.
     lookup: tokio::sync::Mutex<()>,
 }

@@ -304,11 +304,12 @@ fn row(acl: &Acl) -> Vec<String> {
 }
 
 fn document(acl: &Acl) -> Value {
-    COLUMNS
-        .map(str::to_lowercase)
-        .into_iter()
-        .zip(row(acl))
-        .collect()
+    let mut fields = serde_json::Map::new();
+    for (column, value) in COLUMNS.into_iter().zip(row(acl)) {
+        fields.insert(column.to_lowercase(), value.into());
+    }
+
+    Value::Object(fields)
 }
 
 /// Parses a user's name or a principal. A name may contain colons, so only the common principal types count as types.

@@ -5,6 +5,7 @@ use raftline_admin::findings::{ClusterState, NOT_FORMED, NoStatus, wording};
 use raftline_client::descriptions::{ClusterMetadata, NodeStatus, ReplicaStatus};
 use raftline_client::{Admin, AdminError};
 use raftline_proto::ids::NodeId;
+use raftline_proto::ordering::CollectOrdered;
 use std::collections::BTreeMap;
 use tokio::time::Instant;
 
@@ -31,7 +32,7 @@ impl ClusterSnapshot {
 
         ClusterState {
             metadata: self.metadata.to_message(),
-            nodes: nodes.collect(),
+            nodes: nodes.collect_map(),
         }
     }
 }

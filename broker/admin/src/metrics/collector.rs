@@ -412,7 +412,7 @@ impl Metrics {
         }
 
         let alive = self.broker.view.alive();
-        let mut round_trips = counts.round_trips();
+        let round_trips = counts.round_trips();
         let leads = |group| {
             self.broker
                 .view
@@ -428,7 +428,7 @@ impl Metrics {
 
             let entries = lacking.get(&peer).copied().unwrap_or_default();
             found.by("raftline_peer_lag_entries", &name, entries);
-            if let Some(times) = round_trips.remove(&peer) {
+            if let Some(times) = round_trips.get(&peer).cloned() {
                 found.put(
                     "raftline_peer_round_trip_seconds",
                     &[&name],

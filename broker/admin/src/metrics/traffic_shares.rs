@@ -3,7 +3,7 @@
 use raftline_proto::ids::TopicId;
 use raftline_proto::ordering::Order;
 use raftline_services::partitions::traffic::Volume;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 
 /// The traffic totals that earlier scrapes have reported. Each scrape adds only a topic's new traffic, either to the
 /// topic's own series or to the sum for all other topics. No counter therefore decreases when a topic joins or leaves
@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 #[derive(Debug, Default)]
 pub(super) struct TrafficShares {
     seen: BTreeMap<TopicId, Volume>,
-    reported: BTreeMap<TopicId, Volume>,
+    reported: HashMap<TopicId, Volume>,
     others: Volume,
 }
 

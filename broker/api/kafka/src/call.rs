@@ -72,13 +72,25 @@ impl Call {
         response: &mut impl messages::Response,
     ) -> Result<(), CloseReason> {
         let bytes = response.compute_size(self.version()).unwrap_or(0);
+        self.account(admission, bytes, response.has_error())?;
+
+        response.set_throttle_time(self.throttle_ms());
+        Ok(())
+    }
+
+    /// The part of [`Call::prepare`] that is compiled once for all responses.
+    fn account(
+        &self,
+        admission: &Admission,
+        bytes: usize,
+        has_error: bool,
+    ) -> Result<(), CloseReason> {
         self.meter.reserve(bytes).map_err(CloseReason::refused)?;
 
-        if response.has_error() {
+        if has_error {
             admission.count_error(&self.context);
         }
 
-        response.set_throttle_time(self.throttle_ms());
         Ok(())
     }
 
@@ -125,10 +137,13 @@ impl<A: messages::Response> HandlerOutput for A {
     ) -> Result<PendingResponse, CloseReason> {
         call.prepare(admission, &mut self)?;
 
-        let frame = messages::encode(call.version(), call.correlation_id, &self)
-            .map_err(CloseReason::refused)?;
-        Ok(Box::pin(ready(Ok(vec![frame]))))
+        ready_response(messages::encode(call.version(), call.correlation_id, &self))
     }
+}
+
+fn ready_response(frame: Result<Bytes, impl fmt::Display>) -> Result<PendingResponse, CloseReason> {
+    let frame = frame.map_err(CloseReason::refused)?;
+    Ok(Box::pin(ready(Ok(vec![frame]))))
 }
 
 /// A response that its handler has already encoded. If the response reports an error, the handler has also counted that

@@ -15,7 +15,7 @@ use raftline_shard::controller::snapshots;
 use raftline_shard::image::MetadataImage;
 use raftline_shard::limits::FEATURE_LEVEL_MAX;
 use raftline_shard::types::ControllerCommand;
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;
@@ -260,7 +260,7 @@ async fn fetch_members(
     identity: &Identity,
     peers: &Peers,
 ) -> Result<Members, ServeError> {
-    let mut told = BTreeMap::new();
+    let mut told = HashMap::new();
     loop {
         for address in &config.join {
             let connected = peers.connect(address).await;

@@ -6,12 +6,12 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use raftline_applications::messages::{Command, Request};
 use raftline_proto::ids::GroupId;
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 #[derive(Default)]
-pub(super) struct QueueMemory(Mutex<BTreeMap<GroupId, Arc<Semaphore>>>);
+pub(super) struct QueueMemory(Mutex<HashMap<GroupId, Arc<Semaphore>>>);
 
 struct ReservedBytes {
     bytes: Bytes,

@@ -303,19 +303,17 @@ fn redacted(configs: &BTreeMap<String, impl Serialize>) -> Value {
                 .any(|key| key.name == name)
     };
 
-    configs
-        .iter()
-        .map(|(name, value)| {
-            (
-                name,
-                if is_ours(name) {
-                    json!(value)
-                } else {
-                    json!("(hidden)")
-                },
-            )
-        })
-        .collect()
+    let mut shown = serde_json::Map::new();
+    for (name, value) in configs {
+        let value = if is_ours(name) {
+            json!(value)
+        } else {
+            json!("(hidden)")
+        };
+        shown.insert(name.clone(), value);
+    }
+
+    Value::Object(shown)
 }
 
 fn ids<'a>(nodes: impl IntoIterator<Item = &'a NodeId>) -> Vec<u32> {

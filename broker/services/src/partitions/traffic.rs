@@ -19,7 +19,7 @@ pub struct Traffic {
     /// The counters by partition. The map uses a fast hash, because each batch needs a lookup and clients do not choose
     /// the keys.
     flows: RwLock<HashMap<GroupId, Flow, RandomState>>,
-    pub latencies: RwLock<BTreeMap<TopicId, Arc<TopicLatency>>>,
+    pub latencies: RwLock<HashMap<TopicId, Arc<TopicLatency>>>,
 }
 
 #[derive(Debug, Default)]

@@ -13,7 +13,7 @@ use raftline_schemas::{Language, canonical_form, protobuf, record_name};
 use raftline_security::digest::sha256;
 use raftline_shard::image::Schemas;
 use raftline_shard::image::schemas::{SubjectVersion, context_of, qualified};
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
@@ -173,7 +173,7 @@ fn has_same_details(one: &Schema, other: &Schema) -> bool {
 
 /// Compares the references of two schemas, ignoring their order.
 fn has_same_references(context: &str, one: &Schema, other: &Schema) -> bool {
-    let references = |schema: &Schema| -> BTreeSet<_> {
+    let references = |schema: &Schema| -> HashSet<_> {
         schema
             .references
             .iter()

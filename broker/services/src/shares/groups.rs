@@ -265,17 +265,18 @@ impl ShareGroups {
                         .map(|(topic, _)| topic.name.clone())
                         .unwrap_or_default()
                 };
-                let offsets = starts.iter().map(|(partition, offset)| {
-                    (
+                let mut offsets = serde_json::Map::new();
+                for (partition, offset) in starts.iter() {
+                    offsets.insert(
                         format!("{}/{}", name(partition), partition.index),
                         json!(offset),
-                    )
-                });
+                    );
+                }
 
                 changes::one(
                     "reset-offsets",
                     format!("group:{group}"),
-                    json!({ "offsets": offsets.collect::<serde_json::Map<_, _>>() }),
+                    json!({ "offsets": offsets }),
                 )
             };
 

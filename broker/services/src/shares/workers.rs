@@ -17,7 +17,7 @@ use raftline_proto::shares::call::Call;
 use raftline_proto::shares::reply::Response;
 use raftline_proto::shares::{Empty, Partition, Pause};
 use raftline_proto::time::Monotonic;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
@@ -40,7 +40,7 @@ pub(super) struct WorkerState {
     /// The queues in which the worker may hold records, in the order in which it acquired them.
     sources: Vec<(Arc<QueueHandle>, Holder)>,
     /// The end of each pause that another broker has requested.
-    pauses: BTreeMap<NodeId, Monotonic>,
+    pauses: HashMap<NodeId, Monotonic>,
     /// When a suspect last needed the other brokers to pause. `Some` while a task asks them to.
     isolation_needed_at: Option<Monotonic>,
     /// Whether all other brokers have paused the worker, and it holds none of their records.

@@ -14,7 +14,7 @@ use raftline_engine::telemetry::counters::Count;
 use raftline_proto::manifest::Chunk;
 use raftline_tiering::bucket::{Bucket, BucketError};
 use raftline_tiering::folder::{ChunkSource, Folder};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
@@ -43,12 +43,12 @@ type Outcome = Result<Bytes, BucketError>;
 
 #[derive(Default)]
 struct State {
-    entries: BTreeMap<Key, Entry>,
+    entries: HashMap<Key, Entry>,
     /// The keys of `entries`, least recently used first.
     by_use: BTreeMap<u64, Key>,
     uses: u64,
     /// The running downloads, and those in `failed`.
-    loads: BTreeMap<Key, Load>,
+    loads: HashMap<Key, Load>,
     failed: VecDeque<(Instant, Key)>,
     /// The start of the first download since one last ended. Readers of a hanging bucket share one timeout, or a
     /// request that visits many partitions in turn would wait for each.
