@@ -43,7 +43,7 @@ type Outcome = Result<Bytes, BucketError>;
 
 #[derive(Default)]
 struct State {
-    entries: HashMap<Key, Entry>,
+    entries: BTreeMap<Key, Entry>,
     /// The keys of `entries`, least recently used first.
     by_use: BTreeMap<u64, Key>,
     uses: u64,
