@@ -2,6 +2,7 @@
 
 use crate::ids::GroupId;
 use alloc::collections::BTreeSet;
+use alloc::vec::Vec;
 use core::ops::RangeBounds;
 use hashbrown::HashTable;
 
@@ -82,6 +83,18 @@ impl<V> GroupMap<V> {
         Some(value)
     }
 
+    /// Removes and returns the entries that satisfy `is_gone`, in the order of the group ids.
+    pub fn remove_if(&mut self, mut is_gone: impl FnMut(GroupId, &V) -> bool) -> Vec<(GroupId, V)> {
+        let gone: Vec<GroupId> = self
+            .iter()
+            .filter(|&(group, value)| is_gone(*group, value))
+            .map(|(group, _)| *group)
+            .collect();
+        gone.into_iter()
+            .filter_map(|group| Some((group, self.remove(&group)?)))
+            .collect()
+    }
+
     pub fn keys(&self) -> impl DoubleEndedIterator<Item = &GroupId> {
         self.order.iter()
     }
@@ -147,5 +160,9 @@ mod tests {
         }
         assert!(map.iter().eq(&model) && map.keys().eq(model.keys()));
         assert!(map.range(GroupId(6400)..).eq(model.range(GroupId(6400)..)));
+
+        let odd: Vec<_> = model.extract_if(.., |_, value| *value % 2 == 1).collect();
+        assert_eq!(map.remove_if(|_, value| *value % 2 == 1), odd);
+        assert!(map.iter().eq(&model));
     }
 }

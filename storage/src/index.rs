@@ -112,13 +112,11 @@ impl SparseIndex {
     /// Returns a copy of the sparse index that has only its first element and those in `required_points`. A search with
     /// the copy finds the same entries, but may read more of the segment to reach them.
     pub(crate) fn thinned(&self, required_points: &[Option<Point>]) -> Self {
-        let mut points: Vec<Point> = required_points
-            .iter()
-            .flatten()
-            .chain(self.points.first())
-            .copied()
-            .collect();
-        points.sort_unstable_by_key(|point| point.at);
+        let mut points: Vec<Point> = Vec::new();
+        for point in required_points.iter().flatten().chain(self.points.first()) {
+            let place = points.partition_point(|before| before.at <= point.at);
+            points.insert(place, *point);
+        }
         points.dedup();
 
         // A point's timestamp covers all entries up to the next remaining point.

@@ -8,11 +8,12 @@ use crate::mounts;
 use crate::segment::SEGMENT_HEADER_BYTES;
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
+use raftline_proto::ordering::Order;
 use raftline_proto::time::Timestamp;
 use rustix::buffer::spare_capacity;
 use smallvec::SmallVec;
 use std::cell::Cell;
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::fs::{File, OpenOptions};
 use std::io::{self, IoSlice};
 use std::num::NonZeroU64;
@@ -36,7 +37,7 @@ pub struct RealDisk {
     uses_direct_io: bool,
     held: BytesInMemory,
     /// The directories whose descriptors are currently held.
-    dirs: Arc<Mutex<BTreeMap<PathBuf, Weak<OpenDir>>>>,
+    dirs: Arc<Mutex<HashMap<PathBuf, Weak<OpenDir>>>>,
 }
 
 /// A directory's descriptor, which several threads may fsync at once.
@@ -148,7 +149,7 @@ impl Disk for RealDisk {
             }
         }
 
-        names.sort_unstable();
+        names.order();
         Ok(names)
     }
 

@@ -6,6 +6,7 @@ use raftline_proto::batch::{self, BatchHeader, marker};
 use raftline_proto::entry::{EntryHeader, EntryKind};
 use raftline_proto::ids::{Index, ProducerId};
 use raftline_proto::limits::BATCHES_REMEMBERED;
+use raftline_proto::ordering::Order;
 use raftline_proto::transactions::{Marker, Outcome, Serial};
 use std::collections::{BTreeMap, VecDeque};
 
@@ -162,7 +163,7 @@ impl SummaryBuilder {
                 .chain(self.last_plain_batch)
                 .chain(self.last),
         );
-        summary.sort_unstable_by_key(|(header, _)| header.id.index);
+        summary.order_by_key(|(header, _)| header.id.index);
         summary.dedup_by_key(|(header, _)| header.id.index);
         summary
     }

@@ -18,6 +18,7 @@ use crate::disk::{Disk, DiskFile};
 use floors::Floors;
 use raftline_proto::group_map::GroupMap;
 use raftline_proto::ids::{GroupId, HardState, Index, Position, Term};
+use raftline_proto::ordering::CollectOrdered;
 use record::StateChange;
 pub(crate) use rewrite::Rewrite;
 use slot_file::{SlotFile, Written};
@@ -599,7 +600,7 @@ impl<D: Disk> StateFile<D> {
             LazyWrites::Flush => &self.lazily_due[..],
             LazyWrites::Hold => &[],
         };
-        let due_groups: BTreeSet<GroupId> = self.due.iter().chain(flushed).copied().collect();
+        let due_groups: BTreeSet<GroupId> = self.due.iter().chain(flushed).copied().collect_set();
 
         let mut bodies = self.bodies(&due_groups);
         if self.deletions_due {
@@ -641,7 +642,7 @@ impl<D: Disk> StateFile<D> {
                     .keys()
                     .chain(&self.floors.stale)
                     .copied()
-                    .collect(),
+                    .collect_set(),
             );
             all_bodies.extend(deletions_record(self.deletions_through));
             StateWork::Rewrite(self.slot_file.begin_rewrite(all_bodies))

@@ -6,6 +6,7 @@ use crate::allocate::whole_pages;
 use crate::disk::{Disk, DiskFile};
 use bytes::Bytes;
 use raftline_proto::ids::Incarnation;
+use raftline_proto::ordering::Order;
 use std::collections::BTreeMap;
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
@@ -53,7 +54,7 @@ impl<D: Disk> Overlay<D> {
 
         let mut sorted = BTreeMap::new();
         for (path, mut records) in by_file {
-            records.sort_by_key(|redo| redo.at);
+            records.order_by_key(|redo| redo.at);
             sorted.insert(path, records.into());
         }
 

@@ -6,6 +6,7 @@ use super::{GroupState, StateError, StateRecovery, floors};
 use crate::allocate::whole_pages;
 use crate::disk::{Disk, DiskFile};
 use raftline_proto::ids::{GroupId, Index};
+use raftline_proto::ordering::CollectOrdered;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
@@ -340,7 +341,7 @@ pub(super) fn read<D: Disk>(disk: &D, dir: &Path, shard: u32) -> Result<Content,
         .keys()
         .copied()
         .filter(|group| removed.contains(group))
-        .collect();
+        .collect_set();
 
     let live_floors = floors_read
         .floors

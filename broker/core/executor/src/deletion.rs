@@ -1,8 +1,7 @@
 //! Deletes replicas. The Raft group is first removed from the state file, which holds terms and votes. Only once that
 //! removal is durable is the group's directory renamed, to mark it for background deletion.
 
-use std::collections::BTreeMap;
-
+use raftline_proto::group_map::GroupMap;
 use raftline_proto::ids::{GroupId, Index};
 use raftline_shard::types::{Event, LogConfig};
 use raftline_storage::Disk;
@@ -22,7 +21,7 @@ pub(crate) struct Deletions {
     /// Groups whose deletion is durable, so that their directories may be renamed for background removal.
     to_rename: Vec<GroupId>,
     /// The progress of every replica deletion that has not finished, at whatever stage.
-    unfinished: BTreeMap<GroupId, DeletionProgress>,
+    unfinished: GroupMap<DeletionProgress>,
 }
 
 /// The progress of deleting one replica. It is finished once the directory is renamed for background removal and no job
@@ -165,15 +164,10 @@ impl<D: Disk> Executor<D> {
         outside: &mut impl Environment<D>,
         answers: &mut Vec<Event<Payload>>,
     ) {
-        let is_over = |group: &GroupId, departure: &mut DeletionProgress| {
-            departure.is_renamed && departure.jobs == 0 && self.journal.release(*group)
+        let is_over = |group: GroupId, departure: &DeletionProgress| {
+            departure.is_renamed && departure.jobs == 0 && self.journal.release(group)
         };
-        for (group, departure) in self
-            .deletions
-            .unfinished
-            .extract_if(.., is_over)
-            .collect::<Vec<_>>()
-        {
+        for (group, departure) in self.deletions.unfinished.remove_if(is_over) {
             if let Some(config) = departure.opens_again {
                 self.open(group, config, outside, answers);
             }

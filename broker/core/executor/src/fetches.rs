@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use bytes::Bytes;
 use raftline_proto::batch::BatchHeader;
 use raftline_proto::ids::{GroupId, Offset};
+use raftline_proto::ordering::Order;
 use raftline_proto::transactions::{AbortedRange, AbortedSet};
 use raftline_raft::types::Role;
 use raftline_shard::types::{Event, FetchError, FetchRequest, LogRead, Reply, RequestId};
@@ -362,7 +363,7 @@ fn aborted_among(batches: &[Bytes], candidates: &[AbortedRange]) -> Vec<AbortedR
         .iter()
         .filter_map(|batch| transaction_of(BatchHeader::decode(batch).ok()?))
         .collect();
-    found.sort_unstable_by_key(|range| range.first);
+    found.order_by_key(|range| range.first);
     found.dedup();
     found
 }

@@ -172,7 +172,7 @@ pub(crate) struct FileQueue<D: Disk> {
 }
 
 impl<D: Disk> FileQueue<D> {
-    pub(crate) const fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self {
             is_busy: false,
             waiting: None,

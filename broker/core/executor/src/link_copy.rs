@@ -20,6 +20,7 @@ use raftline_proto::ids::{Offset, ProducerId};
 use raftline_proto::limits::COPIED_OFFSET_MAX;
 use raftline_proto::link_state::{CopyEnd, CopyStage, LinkState};
 use raftline_proto::links::CopyPhase;
+use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::time::Timestamp;
 use raftline_proto::transactions::{BatchRole, Marker, Outcome, Serial};
 use raftline_shard::limits::OPEN_TRANSACTIONS_MAX;
@@ -363,7 +364,7 @@ impl Copier {
             .open
             .iter()
             .map(|producer| producer.id)
-            .collect();
+            .collect_set();
         let mut end = self.position.end_offset;
 
         for (count, batch) in batches.iter().enumerate() {

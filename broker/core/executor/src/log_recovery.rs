@@ -1,10 +1,11 @@
 //! Opens logs and replays their entries to the shard, a bounded amount in each iteration of the event loop.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::io;
 use std::path::PathBuf;
 
 use raftline_proto::entry::{EntryHeader, EntryInfo};
+use raftline_proto::group_map::GroupMap;
 use raftline_proto::ids::{GroupId, Index, Position};
 use raftline_proto::payload::decode_membership;
 use raftline_proto::time::Monotonic;
@@ -27,7 +28,7 @@ pub(crate) struct Openings {
     torn: BTreeSet<GroupId>,
     /// The Raft groups whose log is being opened by a background job or waits for another attempt, each with its latest
     /// log configuration.
-    being_opened: BTreeMap<GroupId, LogConfig>,
+    being_opened: GroupMap<LogConfig>,
     /// The Raft groups whose stored entries are still being passed to the shard so that it can rebuild its state, each
     /// with the next entry to pass.
     replaying: VecDeque<(GroupId, Index)>,

@@ -12,6 +12,7 @@ use raftline_proto::batch::{self, BatchError, BatchView, Builder, Codec, Header}
 use raftline_proto::ids::{GroupId, NodeId};
 use raftline_proto::limits::BATCH_BYTES_MAX;
 use raftline_proto::metadata::PartitionRecord;
+use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::time::{Now, Timestamp};
 use raftline_proto::transactions::Isolation;
 use raftline_raft::types::Role;
@@ -311,5 +312,5 @@ pub fn changed_topics(before: &Topics, now: &Topics) -> BTreeMap<String, Option<
         )
     });
 
-    gone.chain(there).collect()
+    gone.chain(there).collect_map()
 }

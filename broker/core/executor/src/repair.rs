@@ -1,9 +1,9 @@
 //! Repairs corrupt logs. Repairs run with the other file operations, once no other job uses the log.
 
-use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use bytes::Bytes;
+use raftline_proto::group_map::GroupMap;
 use raftline_proto::ids::{EntryRange, GroupId, HardState, Index, NodeId, Position};
 use raftline_shard::types::{Event, RepairOrder, RepairOutcome, SideMessage};
 use raftline_storage::repair::{Patched, Repair, discard, salvage};
@@ -18,7 +18,7 @@ use crate::payload::Payload;
 
 /// The damaged logs of a shard.
 pub(crate) struct Repairs<D: Disk> {
-    damaged: BTreeMap<GroupId, DamagedLog<D>>,
+    damaged: GroupMap<DamagedLog<D>>,
 }
 
 /// A log that is out of use because it lost data, or because segment files copied from the leader are replacing it.
@@ -29,8 +29,17 @@ pub(crate) struct DamagedLog<D: Disk> {
     pub(crate) suspect: Option<PathBuf>,
     repair: Option<Repair<D>>,
     /// The pending repair work: one request for this replica itself (key `None`), and one for each peer that asked for
-    /// entries.
-    orders: BTreeMap<Option<NodeId>, RepairOrder<Payload>>,
+    /// entries. Sorted by descending key, so the next one is last.
+    orders: Vec<(Option<NodeId>, RepairOrder<Payload>)>,
+}
+
+impl<D: Disk> DamagedLog<D> {
+    /// Adds an order, which replaces any earlier one for the same `peer`.
+    fn set_order(&mut self, peer: Option<NodeId>, order: RepairOrder<Payload>) {
+        self.orders.retain(|(other, _)| *other != peer);
+        let at = self.orders.partition_point(|(other, _)| *other > peer);
+        self.orders.insert(at, (peer, order));
+    }
 }
 
 /// One step of a log repair, to run on another thread.
@@ -131,9 +140,9 @@ impl<D: Disk> RepairJob<D> {
 }
 
 impl<D: Disk> Repairs<D> {
-    pub(crate) const fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self {
-            damaged: BTreeMap::new(),
+            damaged: GroupMap::default(),
         }
     }
 
@@ -158,12 +167,14 @@ impl<D: Disk> Executor<D> {
     pub(crate) fn set_damaged(&mut self, group: GroupId) -> &mut DamagedLog<D> {
         let allocations = self.logs.close(group);
         self.openings.stop_replay(group);
-        self.repairs.damaged.entry(group).or_insert(DamagedLog {
-            allocations,
-            suspect: None,
-            repair: None,
-            orders: BTreeMap::new(),
-        })
+        self.repairs
+            .damaged
+            .get_or_insert_with(group, || DamagedLog {
+                allocations,
+                suspect: None,
+                repair: None,
+                orders: Vec::new(),
+            })
     }
 
     pub(crate) fn repair(
@@ -199,9 +210,9 @@ impl<D: Disk> Executor<D> {
 
         match (self.repairs.damaged.get_mut(&group), order) {
             (Some(damaged), order @ RepairOrder::Serve { to, .. }) => {
-                drop(damaged.orders.insert(Some(to), order))
+                damaged.set_order(Some(to), order)
             }
-            (Some(damaged), order) => drop(damaged.orders.insert(None, order)),
+            (Some(damaged), order) => damaged.set_order(None, order),
             (None, RepairOrder::Serve { to, range }) => {
                 self.defer(group, BackgroundRead::Range { to, range }, outside, answers)
             }
@@ -266,7 +277,7 @@ impl<D: Disk> Executor<D> {
         let dir = self.group_dir(group);
         let floor = self.state.get(group).floor;
         let damaged = self.repairs.damaged.get_mut(&group)?;
-        let (_, order) = damaged.orders.pop_first()?;
+        let (_, order) = damaged.orders.pop()?;
 
         Some(RepairJob {
             disk,

@@ -337,6 +337,7 @@ impl Restore {
     ///
     /// # Errors
     /// See [`RestoreError`].
+    #[inline] // Compiles the log code for `RealDisk` in the caller, which is optimised for size.
     pub fn write(&self, to: &Path) -> Result<(), RestoreError> {
         self.check_target(to)?;
 
@@ -613,8 +614,11 @@ fn eligible_nodes(
     nodes: &BTreeMap<NodeId, u32>,
 ) -> BTreeMap<NodeId, u32> {
     let machine = machine_of(&topic.configs);
-    let mut eligible = nodes.clone();
-    eligible.retain(|node, _| old.can_run(*node, machine));
+    let eligible = nodes
+        .iter()
+        .map(|(node, shards)| (*node, *shards))
+        .filter(|(node, _)| old.can_run(*node, machine))
+        .collect_map();
 
     if eligible.is_empty() {
         nodes.clone()

@@ -5,8 +5,9 @@
 //! into preallocated space. To the shard, the delay looks like a slow link. Later events from the same group's leader
 //! or producers wait behind it, in order.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
+use raftline_proto::group_map::GroupMap;
 use raftline_proto::ids::GroupId;
 use raftline_proto::time::Monotonic;
 use raftline_raft::types::Message;
@@ -21,7 +22,7 @@ use crate::payload::Payload;
 /// The events that wait for disk space to be preallocated, and the space claimed in this iteration of the event loop.
 #[derive(Default)]
 pub(crate) struct SpaceWait {
-    queues: BTreeMap<GroupId, Queue>,
+    queues: GroupMap<Queue>,
     /// The total size of the entries that wait for disk space to be preallocated, over all Raft groups.
     bytes: u64,
     /// For each group, the preallocated space that the events admitted in this iteration of the event loop will use.
@@ -209,7 +210,7 @@ impl<D: Disk> Executor<D> {
             };
 
             // The queue must exist now, so that the group's later events wait too.
-            wait.queues.entry(group).or_insert(Queue {
+            wait.queues.get_or_insert_with(group, || Queue {
                 events: VecDeque::new(),
                 room,
             });

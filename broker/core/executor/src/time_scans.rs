@@ -1,23 +1,23 @@
 //! Schedules the background reads of record timestamps that retention needs before it deletes a doubtful segment.
 
 use crate::open_logs::OpenLogs;
+use raftline_proto::group_map::GroupMap;
 use raftline_proto::ids::{GroupId, Index};
 use raftline_proto::time::Timestamp;
 use raftline_storage::{DeferredRead, Disk, Log};
-use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Unbounded};
 
 /// The logs whose retention check waits for a scan. They take turns, one short step at a time.
 pub(crate) struct TimeScans {
     /// The age limit and the end index of each log's latest check.
-    waiting: BTreeMap<GroupId, (Timestamp, Index)>,
+    waiting: GroupMap<(Timestamp, Index)>,
     last_scanned: GroupId,
 }
 
 impl TimeScans {
-    pub(crate) const fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self {
-            waiting: BTreeMap::new(),
+            waiting: GroupMap::default(),
             last_scanned: GroupId::COORDINATOR,
         }
     }
@@ -42,9 +42,9 @@ impl TimeScans {
         &mut self,
         logs: &mut OpenLogs<D>,
     ) -> Option<(GroupId, Option<DeferredRead<()>>)> {
-        let first = self.waiting.first_key_value()?;
-        let mut later = self.waiting.range((Excluded(self.last_scanned), Unbounded));
-        let (&group, &(older_than, up_to)) = later.next().unwrap_or(first);
+        let first = self.waiting.iter().next()?;
+        let later = (Excluded(self.last_scanned), Unbounded);
+        let (&group, &(older_than, up_to)) = self.waiting.range(later).next().unwrap_or(first);
         self.last_scanned = group;
 
         let step = logs

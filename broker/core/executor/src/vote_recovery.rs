@@ -1,10 +1,8 @@
 //! Keeps a replica offline after its saved term and vote were lost, until enough other brokers have reported their
 //! terms to derive a safe one (docs/decisions/0024).
 
-use std::collections::BTreeMap;
-
+use raftline_proto::group_map::GroupMap;
 use raftline_proto::ids::{GroupId, Index};
-use raftline_proto::ordering::CollectOrdered;
 use raftline_shard::types::{Event, FailureCause, RepairOutcome};
 use raftline_storage::{Disk, GROUPS_UNKNOWN, GroupState, LazyWrites, StateFile};
 
@@ -18,7 +16,7 @@ use crate::readmission::{Readmitted, VOTES_LOST};
 pub(crate) struct VoteRecovery {
     /// The Raft groups whose replica waits for other brokers to report their terms. The value is true once the shard
     /// has been told that the replica is offline.
-    pub(crate) groups: BTreeMap<GroupId, bool>,
+    pub(crate) groups: GroupMap<bool>,
     /// The index of the metadata version that supplied the list of this shard's Raft groups after that list was lost.
     /// The shard is given this index once the rebuilt list is fsynced.
     followed: Option<Index>,
@@ -26,11 +24,15 @@ pub(crate) struct VoteRecovery {
 
 impl VoteRecovery {
     pub(crate) fn of<D: Disk>(state: &StateFile<D>) -> Self {
-        let unknown = state
-            .groups()
-            .filter(|(_, state)| state.hard_state == GroupState::VOTES_UNKNOWN);
+        let mut groups = GroupMap::default();
+        for (group, saved) in state.groups() {
+            if saved.hard_state == GroupState::VOTES_UNKNOWN {
+                groups.insert(group, false);
+            }
+        }
+
         Self {
-            groups: unknown.map(|(group, _)| (group, false)).collect_map(),
+            groups,
             followed: None,
         }
     }
@@ -54,7 +56,7 @@ impl<D: Disk> Executor<D> {
             for (group, _) in self
                 .vote_recovery
                 .groups
-                .extract_if(.., |group, _| !groups.contains_key(group))
+                .remove_if(|group, _| !groups.contains_key(&group))
             {
                 self.state.remove(group, followed);
             }
@@ -72,7 +74,9 @@ impl<D: Disk> Executor<D> {
             },
         ) in groups
         {
-            self.vote_recovery.groups.entry(group).or_default();
+            self.vote_recovery
+                .groups
+                .get_or_insert_with(group, || false);
             self.state.set_hard_state(group, hard_state);
             if self.state.get(group).floor.0 == 0 {
                 self.state.note_floor(group, floor);
@@ -112,14 +116,15 @@ impl<D: Disk> Executor<D> {
         answers: &mut Vec<Event<Payload>>,
     ) {
         let state = &self.state;
-        let is_known = |group: &GroupId, _: &mut bool| {
-            state.get(*group).hard_state != GroupState::VOTES_UNKNOWN && !state.is_due_for(*group)
+        let is_known = |group: GroupId, _: &bool| {
+            state.get(group).hard_state != GroupState::VOTES_UNKNOWN && !state.is_due_for(group)
         };
 
         for (group, _) in self
             .vote_recovery
             .groups
-            .extract_if(.., is_known)
+            .remove_if(is_known)
+            .into_iter()
             .filter(|(_, is_told)| *is_told)
         {
             outside.group_readmitted(group);

@@ -206,7 +206,7 @@ pub(crate) fn encode_command(
                 lost: lost
                     .into_iter()
                     .map(|(node, disk)| (node.0, disk.0))
-                    .collect(),
+                    .collect_map(),
             })
         }
         ControllerCommand::AllocateProducerIds => {

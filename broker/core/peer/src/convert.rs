@@ -9,6 +9,7 @@ use raftline_proto::entry::{
 };
 use raftline_proto::ids::{BootId, EntryId, GroupId, Index, NodeId, Offset, Term};
 use raftline_proto::limits::{TERM_MAX, VOTERS_MAX};
+use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::payload::{PayloadError, decode_membership, encode_membership};
 use raftline_proto::peer as pb;
 use raftline_proto::peer::append_reply::Result as ReplyResult;
@@ -362,7 +363,7 @@ pub(crate) fn decode(
                     disk: alive.disk.map(decode_headroom),
                     memory: alive.table_memory.map(decode_headroom),
                 },
-                stopped_machines: Arc::new(stopped.map(GroupId).collect()),
+                stopped_machines: Arc::new(stopped.map(GroupId).collect_set()),
                 shards,
                 stuck,
                 full,

@@ -133,9 +133,11 @@ impl KnownPeers {
     /// Removes a broker that has left the cluster or whose disk was replaced, and closes its connections.
     pub(crate) fn remove(&self, node: NodeId) {
         let before = self.peers.rcu(|peers| {
-            let mut peers = Map::clone(peers);
-            peers.remove(&node);
             peers
+                .iter()
+                .filter(|(other, _)| **other != node)
+                .map(|(other, peer)| (*other, Arc::clone(peer)))
+                .collect_map()
         });
         if let Some(peer) = before.get(&node) {
             peer.gone.cancel();

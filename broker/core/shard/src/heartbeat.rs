@@ -14,6 +14,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
 use raftline_proto::ids::{BootId, GroupId, NodeId};
+use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::time::{Monotonic, Now, Timestamp};
 
 /// The content of one heartbeat.
@@ -109,7 +110,7 @@ pub struct HeartbeatMonitor {
     awake_since: Monotonic,
     /// The time at which each disconnected peer will be considered down, unless a heartbeat from it arrives first.
     /// Invariant: one item for each peer in such a grace period.
-    graces: BTreeSet<(Monotonic, NodeId)>,
+    graces: Vec<(Monotonic, NodeId)>,
     /// The time at which the monitor started to wait for heartbeats.
     began: Monotonic,
     /// For each shard that has waiting events: the number of event batches that it has started, and since when that
@@ -165,7 +166,7 @@ impl HeartbeatMonitor {
             wall: WallClock::right(now),
             next_beat: now.monotonic,
             awake_since: now.monotonic,
-            graces: BTreeSet::new(),
+            graces: Vec::new(),
             began: now.monotonic,
             waiting: Vec::new(),
             slowness: 0,
@@ -186,7 +187,7 @@ impl HeartbeatMonitor {
     pub fn set_stopped_machines(&mut self, groups: &BTreeSet<GroupId>) {
         let listed = groups.iter().take(STOPPED_MACHINES_MAX);
         if !listed.clone().eq(self.stopped_machines.iter()) {
-            self.stopped_machines = Arc::new(listed.copied().collect());
+            self.stopped_machines = Arc::new(listed.copied().collect_set());
         }
     }
 
@@ -299,7 +300,7 @@ impl HeartbeatMonitor {
         };
 
         if let Some(grace) = peer.grace.take() {
-            self.graces.remove(&(grace, node));
+            self.graces.retain(|item| *item != (grace, node));
         }
         peer.heard = Some(now);
 
@@ -320,7 +321,7 @@ impl HeartbeatMonitor {
         if peer.heard.is_some() && peer.grace.is_none() {
             let grace = now + self.timings.disconnect_grace;
             peer.grace = Some(grace);
-            self.graces.insert((grace, from));
+            self.graces.push((grace, from));
         }
     }
 
@@ -330,7 +331,7 @@ impl HeartbeatMonitor {
             return;
         };
         if let Some(grace) = peer.grace.take() {
-            self.graces.remove(&(grace, by));
+            self.graces.retain(|item| *item != (grace, by));
         }
         peer.heard = None;
         peer.update_liveness(by, beats);
@@ -346,7 +347,7 @@ impl HeartbeatMonitor {
     /// Returns when [`HeartbeatMonitor::tick`] is next due.
     #[must_use]
     pub fn deadline(&self) -> Monotonic {
-        let grace = self.graces.first().map(|(grace, _)| *grace);
+        let grace = self.graces.iter().min().map(|(grace, _)| *grace);
         grace.map_or(self.next_beat, |grace| grace.min(self.next_beat))
     }
 
@@ -369,11 +370,12 @@ impl HeartbeatMonitor {
 
         while let Some((grace, node)) = self
             .graces
-            .first()
+            .iter()
+            .min()
             .copied()
             .filter(|(grace, _)| *grace <= monotonic)
         {
-            self.graces.remove(&(grace, node));
+            self.graces.retain(|item| *item != (grace, node));
             if let Some(peer) = self.peers.get_mut(&node) {
                 peer.grace = None;
                 peer.heard = None;
@@ -400,7 +402,7 @@ impl HeartbeatMonitor {
             {
                 peer.heard = None;
                 if let Some(grace) = peer.grace.take() {
-                    self.graces.remove(&(grace, *node));
+                    self.graces.retain(|item| *item != (grace, *node));
                 }
                 peer.update_liveness(*node, beats);
             }
@@ -543,7 +545,7 @@ impl HeartbeatMonitor {
             let grace = grace + late;
             if let Some(peer) = self.peers.get_mut(&node) {
                 peer.grace = Some(grace);
-                self.graces.insert((grace, node));
+                self.graces.push((grace, node));
             }
         }
     }

@@ -35,8 +35,12 @@ struct Latency {
 
 impl Latency {
     fn of(latencies: &mut [Duration]) -> Option<Self> {
-        latencies.sort_unstable();
-        let p99 = *latencies.get(latencies.len() * 99 / 100)?;
+        if latencies.is_empty() {
+            return None;
+        }
+
+        let rank = latencies.len() * 99 / 100;
+        let p99 = *latencies.select_nth_unstable(rank).1;
         Some(Self {
             p99,
             mean: latencies.iter().sum::<Duration>() / u32::try_from(latencies.len()).ok()?,

@@ -6,6 +6,7 @@ use raftline_proto::access::AccessRecord;
 use raftline_proto::ids::Offset;
 use raftline_proto::links::{Cutover, LinkChange, LinkRecord, TopicLink};
 use raftline_proto::metadata::MetadataRecord;
+use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::payload::{decode_metadata, encode_metadata};
 use raftline_proto::peer as pb;
 use raftline_proto::peer::change_link::Action;
@@ -235,7 +236,7 @@ fn encode_resumption(resumption: &Resumption) -> pb::LinkedTopic {
     let gaps = resumption.accepted_gaps.iter();
     pb::LinkedTopic {
         resumptions: resumption.resumptions,
-        accepted_gaps: gaps.map(|(index, offset)| (*index, offset.0)).collect(),
+        accepted_gaps: gaps.map(|(index, offset)| (*index, offset.0)).collect_map(),
         ..encode_topic(resumption.topic)
     }
 }

@@ -369,12 +369,12 @@ pub(super) fn check_capacity(
             .get(&node)
             .map_or(0, |condition| condition.replicas_max)
     };
-    asked.retain(|node, _| max_of(*node) > 0);
+    let limited = asked.into_iter().filter(|(node, _)| max_of(*node) > 0);
 
     let missing = [&internal_topics::GROUPS]
         .into_iter()
         .filter(|topic| image.topics.named(topic.name).is_none());
-    for (node, asked) in asked {
+    for (node, asked) in limited {
         let held = image.topics.replicas_on(node);
         let max = u64::from(max_of(node));
         let kept = missing

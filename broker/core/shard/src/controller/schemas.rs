@@ -269,10 +269,13 @@ fn known(
             .and_then(|found| found.get(version))
             .map(|found| (*version, found.id))
     };
-    versions
-        .iter()
-        .map(|version| id(version).ok_or(ControllerError::SchemasChanged))
-        .collect()
+
+    let mut ids = BTreeMap::new();
+    for version in versions {
+        let (version, id) = id(version).ok_or(ControllerError::SchemasChanged)?;
+        ids.insert(version, id);
+    }
+    Ok(ids)
 }
 
 /// Which referring schemas prevent the deletion of a subject version that they reference.

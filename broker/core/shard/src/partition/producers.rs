@@ -32,7 +32,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 use raftline_proto::entry::{BatchInfo, ProducerBatch};
 use raftline_proto::ids::{EntryId, Index, Offset, ProducerId};
-use raftline_proto::ordering::CollectOrdered;
+use raftline_proto::ordering::{CollectOrdered, Order};
 use raftline_proto::producers::{ProducerState, RememberedBatch};
 use raftline_proto::transactions::BatchRole;
 use table::{ProducerTable, Write, sequence_after};
@@ -256,7 +256,7 @@ impl Producers {
             .keys()
             .flat_map(|id| self.unsettled(*id).map(|write| (*id, write)));
         let mut pending: Vec<(ProducerId, &Write)> = pending.collect();
-        pending.sort_unstable_by_key(|(_, write)| write.index());
+        pending.order_by_key(|(_, write)| write.index());
 
         for (id, write) in pending {
             folded.fold(id, write);

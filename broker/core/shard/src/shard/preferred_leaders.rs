@@ -16,6 +16,7 @@ use crate::types::Effect;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::time::Duration;
+use raftline_proto::group_map::GroupMap;
 use raftline_proto::ids::{GroupId, NodeId};
 use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::time::{Monotonic, Now};
@@ -28,7 +29,7 @@ pub(crate) struct PreferredTransfers {
     due: Option<Monotonic>,
     /// The retry time and the last backoff of each partition that this broker still leads after starting a transfer to
     /// its preferred leader.
-    tried: BTreeMap<GroupId, (Monotonic, Duration)>,
+    tried: GroupMap<(Monotonic, Duration)>,
 }
 
 impl PreferredTransfers {
@@ -98,7 +99,7 @@ impl Shard {
         let stand_ins: BTreeMap<GroupId, NodeId> = stand_ins.collect_map();
         self.preferred_transfers
             .tried
-            .retain(|id, _| stand_ins.contains_key(id));
+            .remove_if(|id, _| !stand_ins.contains_key(&id));
 
         let again = now.monotonic + after / PREFERRED_CHECKS_PER_WAIT;
         let mut begun = 0;

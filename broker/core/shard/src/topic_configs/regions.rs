@@ -75,11 +75,7 @@ impl RegionMap {
             .splits
             .iter()
             .map(|it| (it.target, format!("{}+", it.slots.start)));
-        let starts: Vec<_> = owners
-            .chain(targets)
-            .collect::<BTreeMap<_, _>>()
-            .into_values()
-            .collect();
+        let starts: Vec<_> = owners.chain(targets).collect_map().into_values().collect();
 
         configs.insert(RAFTLINE_TABLE_REGIONS.name.to_owned(), starts.join(","));
     }

@@ -191,9 +191,12 @@ pub(super) fn resume(image: &MetadataImage, link: &str, resumptions: &[Resumptio
     for resumption in resumptions {
         let (topic, state) = find(image, link, resumption.topic)?;
 
-        let mut gaps: BTreeMap<u32, Offset> =
-            resumption.accepted_gaps.iter().copied().collect_map();
-        gaps.retain(|partition, _| (*partition as usize) < topic.partitions.len());
+        let gaps: BTreeMap<u32, Offset> = resumption
+            .accepted_gaps
+            .iter()
+            .copied()
+            .filter(|(partition, _)| (*partition as usize) < topic.partitions.len())
+            .collect_map();
         let resumed = TopicLink {
             resumptions: resumption.resumptions.wrapping_add(1),
             accepted_gaps: gaps.into_iter().collect(),
