@@ -278,6 +278,8 @@ impl Response for m::TxnOffsetCommitResponse {
 /// # Errors
 /// [`EncodeError`] if the response sets a field that `version` lacks and that cannot be omitted. This is a bug in the
 /// caller.
+// Inlined, each encoder would be compiled again by the crate that calls it.
+#[inline(never)]
 pub fn encode<A: Response>(
     version: i16,
     correlation_id: i32,
