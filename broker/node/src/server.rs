@@ -478,7 +478,7 @@ async fn run(
         connections.http,
         engine.descriptors(),
     );
-    let options = service_options(config, own, embedding, &told, slots);
+    let options = service_options(config, own, embedding, &told, addresses.clone(), slots);
     let node = local_node(own, peers, engine, &stop);
     let broker = Arc::new(Broker::new(&node, options));
     let admin = Admin::new(
@@ -553,10 +553,12 @@ fn service_options(
     config: &Config,
     own: StartupContext<'_>,
     embedding: Embedding,
-    addresses: &Ready,
+    told: &Ready,
+    addresses: Addresses,
     slots: ListenerSlots,
 ) -> ServiceOptions {
     ServiceOptions {
+        addresses,
         security: Arc::clone(own.security),
         bucket: config.bucket.clone().zip(own.bucket.cloned()),
         gate: embedding.gate,
@@ -576,9 +578,9 @@ fn service_options(
         tables: TableOptions {
             memory_bytes: Some(own.budgets.tables as u64),
             etcd_table: config.tables.etcd_table.clone(),
-            etcd_url: addresses.etcd.clone(),
+            etcd_url: told.etcd.clone(),
             redis_table: config.tables.redis_table.clone(),
-            redis_address: addresses.redis.clone(),
+            redis_address: told.redis.clone(),
         },
         broker_session: config.timings.broker_session,
         trace_every: config.trace_every,

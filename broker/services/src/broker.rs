@@ -20,6 +20,7 @@ use super::machines::EngineHandles;
 use super::machines::registry::MachineRegistry;
 use super::machines::router::MachineRouter;
 use super::partitions::Partitions;
+use super::registration::Addresses;
 use super::replicas::ReplicaQueries;
 use super::schemas::SchemaRegistry;
 use super::shares::ShareGroups;
@@ -38,7 +39,9 @@ use raftline_coordinators::transactions::limits::TransactionsConfig;
 use raftline_engine::view::NodeView;
 use raftline_identity::Identity;
 use raftline_peer::Peers;
+use raftline_proto::metadata::BrokerRecord;
 use raftline_tiering::bucket::Bucket;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;
@@ -68,6 +71,7 @@ pub struct Broker {
     pub tiering: Arc<Tiering>,
     pub transactions: Arc<TransactionCoordinators>,
 
+    pub(crate) addresses: Addresses,
     pub identity: Arc<Identity>,
     /// The state that the shard threads publish for the rest of the broker, such as the metadata and the partition
     /// leaders.
@@ -85,6 +89,7 @@ pub struct Broker {
 
 /// The parts of a broker's configuration that the services need.
 pub struct ServiceOptions {
+    pub addresses: Addresses,
     pub security: Arc<Security>,
     /// An optional hook that sees every request and can deny it. Only a program that embeds the broker installs one.
     pub gate: Option<Arc<dyn Gate>>,
@@ -196,6 +201,7 @@ impl Broker {
             tiering,
             transactions,
             forwarder,
+            addresses: options.addresses,
             identity: Arc::clone(&node.identity),
             view: Arc::clone(&node.view),
             peers: node.peers.clone(),
@@ -249,5 +255,18 @@ impl Broker {
             }
             .boxed(),
         );
+    }
+
+    /// Returns the gRPC and Kafka addresses that clients get for a broker. This broker's record has its previous ones
+    /// until it has registered, and in a copied cluster those would lead clients to the original.
+    pub fn addresses_of<'a>(
+        &'a self,
+        record: &'a BrokerRecord,
+    ) -> (&'a str, &'a BTreeMap<String, String>) {
+        if record.node == self.identity.node() {
+            (&self.addresses.grpc, &self.addresses.kafka)
+        } else {
+            (&record.grpc_address, &record.kafka)
+        }
     }
 }

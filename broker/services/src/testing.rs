@@ -21,6 +21,7 @@ use tokio_util::sync::CancellationToken;
 pub fn broker(data_dir: &Path) -> Arc<Broker> {
     let (sender, _) = inbox(InboxBounds::default());
     let options = ServiceOptions {
+        addresses: <_>::default(),
         bucket: None,
         transactions: <_>::default(),
         security: Arc::default(),

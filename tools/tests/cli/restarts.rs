@@ -74,6 +74,21 @@ fn joined_brokers_restart_at_new_addresses() {
 }
 
 #[test]
+fn a_broker_names_its_new_address_before_it_has_registered() {
+    let mut cluster = ThreeBrokers::start(1);
+    cluster.stop(1);
+    cluster.kill(2);
+    cluster.kill(3);
+
+    // Without a majority, the metadata keeps the old address. A copy's clients would reach the original there.
+    cluster.addresses[0] = cluster.reserve_address();
+    cluster.start_one(1, &[]);
+    eventually_contains(&cluster.addresses[0], || {
+        cluster.run(&["cluster", "nodes"]).1[0].to_string()
+    });
+}
+
+#[test]
 fn founder_restarts_at_an_address_that_no_peer_has_configured() {
     let mut cluster = ThreeBrokers::start(1);
     cluster.write("t", "1\n");

@@ -18,22 +18,25 @@ pub fn cluster(broker: &Broker, topics: Vec<TopicInfo>) -> MetadataReply {
         .metadata_voters
         .as_ref()
         .map_or_else(|| broker.identity.members(), |now| now.voters.clone());
-    let brokers = image.brokers.values().map(|record| BrokerInfo {
-        node: record.node.0,
-        grpc_address: record.grpc_address.clone(),
-        incarnation: record.incarnation.to_string(),
-        alive: record.node == own || alive.contains(&record.node),
-        kafka_address: record
-            .kafka
-            .get(PLAINTEXT)
-            .or_else(|| record.kafka.values().next())
-            .cloned(),
-        kafka_listeners: record.kafka.clone(),
-        rack: record.rack.clone(),
-        cordoned: is_cordoned(&image, record.node),
-        leader_priority: Some(leader_priority(&image, record.node)),
-        voter: voters.contains(&record.node),
-        machines: record.machines.iter().cloned().collect(),
+    let brokers = image.brokers.values().map(|record| {
+        let (grpc, kafka) = broker.addresses_of(record);
+
+        BrokerInfo {
+            node: record.node.0,
+            grpc_address: grpc.to_owned(),
+            incarnation: record.incarnation.to_string(),
+            alive: record.node == own || alive.contains(&record.node),
+            kafka_address: kafka
+                .get(PLAINTEXT)
+                .or_else(|| kafka.values().next())
+                .cloned(),
+            kafka_listeners: kafka.clone(),
+            rack: record.rack.clone(),
+            cordoned: is_cordoned(&image, record.node),
+            leader_priority: Some(leader_priority(&image, record.node)),
+            voter: voters.contains(&record.node),
+            machines: record.machines.iter().cloned().collect(),
+        }
     });
 
     let controller = broker.view.leader(GroupId::COORDINATOR);

@@ -426,7 +426,8 @@ fn registered_endpoints(
         .brokers
         .values()
         .filter_map(|record| {
-            let (host, port) = record.kafka.get(&*listener.name)?.rsplit_once(':')?;
+            let (_, kafka) = listener.broker.addresses_of(record);
+            let (host, port) = kafka.get(&*listener.name)?.rsplit_once(':')?;
             let endpoint = NodeEndpoint {
                 id: node_id(record.node),
                 host: text(host.trim_start_matches('[').trim_end_matches(']')),
