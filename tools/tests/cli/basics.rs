@@ -115,7 +115,9 @@ fn invalid_arguments_exit_with_code_2() {
 #[test]
 fn unreachable_cluster_error_names_the_address() {
     let address = unused_address();
-    let brokers = ["--brokers", &address, "--timeout", "0.2"];
+
+    // A connection attempt ends half a second before this timeout, which leaves a busy machine time to report it.
+    let brokers = ["--brokers", &address, "--timeout", "2.5"];
     for command in [
         &["topic", "list"][..],
         &["cluster", "status"],

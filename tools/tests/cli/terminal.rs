@@ -248,7 +248,7 @@ fn deleting_a_topic_shows_its_records_and_its_backup() {
     assert_eq!(on_terminal(&broker, "topic delete saved", "y\n").0, Some(0));
 
     for name in ["saved", "other", "third"] {
-        broker.assert_fails(&["topic", "describe", name], b"", "unknown_topic");
+        broker.failure(&["topic", "describe", name], b"", "unknown_topic");
     }
 }
 
