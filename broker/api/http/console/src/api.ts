@@ -73,7 +73,7 @@ export function messageOf(error: unknown): string {
 
 export function sentenceOf(text: string): string {
   // A message may start with a name, whose case must not change.
-  return /^(the|there|this|nothing|an?|no|too|only|one|its|broker|link|cannot|uploads) /.test(text)
+  return /^(the|there|this|nothing|an?|no|too|only|one|its|broker|link|cannot|uploads|local) /.test(text)
     ? text.charAt(0).toUpperCase() + text.slice(1)
     : text;
 }

@@ -16,7 +16,13 @@ export interface Cause {
 
 export function causesOf(findings: OverviewFinding[]): Cause[] {
   const groups = new Map<string, [OverviewFinding, ...OverviewFinding[]]>();
-  for (const finding of findings) {
+
+  // A failing bucket also makes uploads lag, and cannot be verified. Those findings follow its own.
+  const isEffect = (it: OverviewFinding) =>
+    ["bucket_unverified", "upload_lagging"].includes(it.code) && findings.some(({ code }) => code === "bucket_failing");
+  const effects = findings.filter(isEffect).map((it) => ({ ...it, code: "bucket_failing" }));
+
+  for (const finding of [...findings.filter((it) => !isEffect(it)), ...effects]) {
     // `broker_warning` stands for every cause that has no code of its own.
     const subject = finding.code === "broker_warning" ? textOf(finding) : finding.link;
     const key = `${finding.is_problem}/${finding.code}/${subject}`;

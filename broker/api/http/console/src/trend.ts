@@ -16,7 +16,7 @@ export interface Trend {
 export function trendOf({ members, partitions, samples }: GroupHistory): Trend {
   const last = samples.at(-1);
   const first = samples.find((it) => it.time >= last!.time - WINDOW_SECONDS);
-  if (!first || !last || last.time - first.time < 20 || last.committed < first.committed) return MEASURING;
+  if (!first || !last || last.time - first.time < TREND_SECONDS_MIN || last.committed < first.committed) return MEASURING;
 
   const seconds = last.time - first.time;
   const growth = last.lag - first.lag;
@@ -42,12 +42,18 @@ export function trendOf({ members, partitions, samples }: GroupHistory): Trend {
     return trend("good", "Keeping up.", "The lag is only the last few seconds' records.");
 
   // Commits come in steps, so the lag varies a little even at an even pace.
-  if (Math.abs(growth) <= produced * NOISE_SECONDS)
-    return trend("info", "Not catching up.", "The group reads about as fast as records arrive.");
-  if (growth > 0) return trend("warn", "Falling behind.", `The lag grew by ${compact(growth)} in ${duration(seconds * 1000)}.`);
+  const noise = produced * NOISE_SECONDS;
 
-  const left = duration((last.lag / -growth) * seconds * 1000);
-  return trend("good", "Catching up.", `At this pace, the lag is gone in about ${left}.`);
+  // After a burst, the group is catching up although its lag is still higher than before.
+  const peak = samples.slice(samples.indexOf(first)).reduce((highest, it) => (it.lag > highest.lag ? it : highest));
+  if (last.time - peak.time >= TREND_SECONDS_MIN && peak.lag - last.lag > noise) {
+    const left = duration((last.lag / (peak.lag - last.lag)) * (last.time - peak.time) * 1000);
+    return trend("good", "Catching up.", `At this pace, the lag is gone in about ${left}.`);
+  }
+
+  if (growth > noise)
+    return trend("warn", "Falling behind.", `The lag grew by ${compact(growth)} in ${duration(seconds * 1000)}.`);
+  return trend("info", "Not catching up.", "The group reads about as fast as records arrive.");
 }
 
 /** Keeps the newest history of each group. A group has two just after its coordinator has moved. */
@@ -61,6 +67,7 @@ export function newestHistories(histories: GroupHistory[]): GroupHistory[] {
 export const MEASURING: Trend = { tone: "info", title: "Measuring.", detail: "There are too few measurements for a trend." };
 
 const WINDOW_SECONDS = 120;
+const TREND_SECONDS_MIN = 20;
 const STUCK_SECONDS = 60;
 /** Three times the interval at which Kafka's consumers commit by default. */
 const COMMIT_SECONDS = 15;

@@ -112,11 +112,12 @@ type Kind = (typeof KINDS)[number];
 
 type Matches = Kind & { names: string[]; total: number; error?: string };
 
-/** Returns the first few names that contain a text, with an exact match first. */
+/** Returns the first few names that contain a text, with those that start with it first. */
 async function find(kind: Kind, filter: string, signal: AbortSignal): Promise<Matches> {
   try {
     const { rows, total } = await get<Listing<{ name: string }>>(kind.view, { filter }, signal);
-    const names = rows.map((it) => it.name).sort((one, other) => Number(other === filter) - Number(one === filter));
+    const rank = (name: string) => Number(name.startsWith(filter));
+    const names = rows.map((it) => it.name).sort((one, other) => rank(other) - rank(one));
     return { ...kind, names: names.slice(0, NAMES_MAX), total };
   } catch (error) {
     return { ...kind, names: [], total: 0, error: `${kind.label} were not searched: ${messageOf(error)}` };

@@ -2,7 +2,7 @@
 
 import { sentenceOf, useView } from "../api";
 import { type Cause, causesOf } from "../causes";
-import { count } from "../format";
+import { plural } from "../format";
 import type { ClusterOverview } from "../types";
 import { Icon } from "./icons";
 import { href } from "./parts";
@@ -52,7 +52,7 @@ function Messages({ messages: [first = "", ...others] }: Cause) {
       <Message text={first} />
       {others.length > 0 && (
         <details>
-          <summary>{count(others.length)} more like this</summary>
+          <summary>{plural(others.length, "more message")}</summary>
           {others.map((text) => (
             <Message key={text} text={text} />
           ))}

@@ -67,8 +67,8 @@ export function Filter({ label, onChange }: { label: string; onChange: (text: st
     return () => clearTimeout(timer);
   }, [text]);
   return (
-    <div class="toolbar" role="search">
-      <Input label={label} type="search" onInput={(event) => setText(event.currentTarget.value)} />
+    <div class="toolbar unlabelled" role="search">
+      <Input label={label} type="search" placeholder={`${label}…`} onInput={(event) => setText(event.currentTarget.value)} />
     </div>
   );
 }

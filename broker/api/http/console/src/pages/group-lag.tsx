@@ -48,7 +48,10 @@ export function GroupLag({ name, group }: { name: string; group: GroupView }) {
       />
       <LagNote gap={group.lag_gap} />
       {history && times.length > 0 && (
-        <Chart title="Lag" times={times} series={{ Records: history.samples.map((it) => it.lag) }} format={compact} />
+        <>
+          <h2 class="spoken">Last hour</h2>{" "}
+          <Chart title="Lag" times={times} series={{ Records: history.samples.map((it) => it.lag) }} format={compact} />
+        </>
       )}
     </>
   );

@@ -100,6 +100,7 @@ export function DeadLetters({ topic }: { topic: string }) {
           page.may_redrive && { title: "Choose", cell: (it) => checkbox(letterOf(it)) },
           { title: "State", cell: (it) => state(letterOf(it)) },
         ]}
+        omitted={page.rows.some((it) => it.partition) ? ["Headers"] : ["Headers", "Partition"]}
         aroundValue={(row, value) => withOrigin(letterOf(row), value)}
       />
       {!rows.length && <p class="empty">No dead letters to show.</p>}

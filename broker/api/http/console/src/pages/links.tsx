@@ -26,7 +26,7 @@ export function ClusterLinks() {
           { title: "State", cell: (it) => <Condition link={it} /> },
           { title: "Topics", kind: "number", cell: (it) => count(it.topics) },
           { title: "Partitions", kind: "number", cell: (it) => count(it.partitions) },
-          { title: "Lag", kind: "number", cell: (it) => count(it.lag) },
+          { title: "Lag", kind: "number", cell: lagOf },
           { title: "Behind", kind: "number", cell: (it) => duration(it.lag_ms) },
         ]}
       />
@@ -67,7 +67,7 @@ function Summary({ link, problems, offsets_copied_at, groups }: LinkDetails & { 
         facts={{
           State: <Condition link={link} />,
           Source: link.source.join(", "),
-          Lag: count(link.lag),
+          Lag: lagOf(link),
           Behind: duration(link.lag_ms),
           "Rate limit": link.rate && `${bytes(link.rate)}/s`,
           Groups: count(groups),
@@ -81,7 +81,7 @@ function Summary({ link, problems, offsets_copied_at, groups }: LinkDetails & { 
 
 /** Says whether the link is catching up, from its lag in the last minute that the page was open. */
 function Progress({ link }: { link: LinkRow }) {
-  const { state, lag, stopped, retrying, unknown, rate } = link;
+  const { state, lag, lag_ms, stopped, retrying, unknown, rate } = link;
   const [samples, setSamples] = useState<{ time: number; lag: number }[]>([]);
 
   useEffect(() => {
@@ -103,12 +103,21 @@ function Progress({ link }: { link: LinkRow }) {
   if (state === "paused") return verdict("warn", "Paused.", "Nothing is copied until the link is resumed.");
   if (retrying) return verdict("warn", `${plural(retrying, "partition")} retrying.`, "The list gives the cause.");
   if (unknown || !link.partitions) return null;
-  if (!lag) return verdict("good", "Caught up.", "The copy has every record that the link has seen on the source.");
-  if (link.lag_ms != null && link.lag_ms < 5000) return verdict("good", "Keeping up.", behind);
+
+  const limit = rate ? ` The link is limited to ${bytes(rate)}/s.` : "";
+  if (lag_ms != null && lag_ms < RECENT_MS)
+    return lag
+      ? verdict("good", "Keeping up.", behind)
+      : verdict("good", "Caught up.", "The copy has all of the source's records.");
+
+  // A link that waits for its rate limit does not see the source's new records.
+  if (!lag) {
+    const last = lag_ms == null ? "" : ` The copy was last complete ${duration(lag_ms)} ago.`;
+    return verdict("warn", "Behind.", `The link has not seen the source's end recently, so its lag is unknown.${last}${limit}`);
+  }
 
   const first = samples[0];
   const last = samples.at(-1);
-  const limit = rate ? ` The link is limited to ${bytes(rate)}/s.` : "";
   if (!first || !last || last.time - first.time < 5000) return verdict("info", "Measuring.", behind + limit);
 
   const gain = ((first.lag - last.lag) * 1000) / (last.time - first.time);
@@ -127,6 +136,7 @@ function Condition({ link }: { link: LinkRow }) {
   return (
     <>
       <State state={link.state} /> {link.stopped > 0 && <Badge kind="bad">{count(link.stopped)} stopped</Badge>}{" "}
+      {(link.lag_ms ?? 0) > LAGGING_MS && <Badge kind="warn">lagging</Badge>}{" "}
       {link.retrying > 0 && <Badge kind="warn">{count(link.retrying)} retrying</Badge>}{" "}
       {link.unknown > 0 && <Badge kind="warn">{count(link.unknown)} unreported</Badge>}{" "}
       {link.problems > 0 && <Badge kind="warn">{plural(link.problems, "problem")}</Badge>}
@@ -135,6 +145,13 @@ function Condition({ link }: { link: LinkRow }) {
 }
 
 const State = ({ state }: { state: string }) => <Badge kind={BADGES[state]}>{state}</Badge>;
+
+/** The lag counts up to the source's end as it was last seen. Zero means nothing if that was long ago. */
+const lagOf = ({ lag, lag_ms }: LinkRow | LinkedPartition) => (lag === 0 && (lag_ms ?? 0) >= RECENT_MS ? "unknown" : count(lag));
+
+const RECENT_MS = 10_000;
+/** The same limit as in the health check. */
+const LAGGING_MS = 60_000;
 
 const BADGES: Record<string, "good" | "warn" | "bad"> = {
   active: "good",
@@ -149,7 +166,7 @@ const PARTITION_COLUMNS: Column<LinkedPartition>[] = [
   { title: "Partition", kind: "number", cell: (it) => it.partition },
   { title: "State", cell: (it) => <State state={it.state} /> },
   { title: "Copied end", kind: "number", cell: (it) => count(it.copied_end) },
-  { title: "Lag", kind: "number", cell: (it) => count(it.lag) },
+  { title: "Lag", kind: "number", cell: lagOf },
   { title: "Behind", kind: "number", cell: (it) => duration(it.lag_ms) },
   { title: "Cause", kind: "wide", cell: (it) => it.problem?.message },
   { title: "Next step", kind: "wide", cell: (it) => it.problem?.next_step },

@@ -21,6 +21,8 @@ interface Props {
   choose: (changes: Choices) => void;
   /** Further columns, which come first. */
   leading?: (Column<MessageRow> | false)[];
+  /** The titles of the columns to leave out. */
+  omitted?: string[];
   /** Wraps the content of the value's cell. */
   aroundValue?: (row: MessageRow, value: ComponentChildren) => ComponentChildren;
 }
@@ -29,7 +31,7 @@ export function MessageList(props: Props) {
   const { label, rows, scan, topic, choices, choose, leading, aroundValue } = props;
   const table = useMemo(
     () => <Table label={label} columns={[...(leading ?? []), ...columnsOf(props)]} rows={rows} rowKey={placeOf} />,
-    [rows, choices, leading, aroundValue],
+    [rows, choices, leading, props.omitted, aroundValue],
   );
 
   return (
@@ -54,7 +56,7 @@ export function MessageList(props: Props) {
 
 export const placeOf = (row: { partition: number; offset: number }) => `${row.partition}-${row.offset}`;
 
-function columnsOf({ rows, choices, choose, aroundValue = (_, value) => value }: Props): Column<MessageRow>[] {
+function columnsOf({ rows, choices, choose, omitted, aroundValue = (_, value) => value }: Props): Column<MessageRow>[] {
   const pattern = matchPattern(choices.search, choices.filter);
   const line = (text?: string | null) => (text == null ? null : <Snippet text={text} pattern={pattern} />);
   const part = (shown: ShownPart | null) =>
@@ -102,5 +104,5 @@ function columnsOf({ rows, choices, choose, aroundValue = (_, value) => value }:
   }
   if (!choices.open && rows.some((it) => it.headers.length)) columns.push({ title: "Headers", cell: headers, kind: "number" });
 
-  return columns;
+  return columns.filter((it) => !omitted?.includes(it.title));
 }

@@ -101,6 +101,7 @@ export function ShareGroup({ name, tab = "partitions" }: PageProps) {
       {group && (
         <>
           <Facts
+            isInline
             facts={{
               Members: group.members.length,
               Backlog: <Lag records={group.backlog} gap={group.backlog_gap} />,
