@@ -1,6 +1,6 @@
 // The cluster's overview, and the charts of the last hour.
 
-import { useMemo } from "preact/hooks";
+import { useEffect, useMemo, useState } from "preact/hooks";
 import { useView } from "../api";
 import { backupCauses, causesOf, groupCauses } from "../causes";
 import { Chart } from "../components/chart";
@@ -50,19 +50,24 @@ function Health({ cluster: { healthy, sentence, findings } }: { cluster: Cluster
   const groups = useView<Listing<GroupHistory>>("lagging-groups", {}, 10_000);
   const causes = [...causesOf(findings), ...backupCauses(backups.data, findings), ...groupCauses(groups.data?.rows ?? [])];
 
+  // A screen reader announces only the text that enters an existing live region.
+  const [hasRegion, setHasRegion] = useState(false);
+  useEffect(() => setHasRegion(true), []);
+
   // The page must not look green while the warnings are still loading.
   const isLoading = healthy && !causes.length && [backups, groups].some((it) => !it.data && !it.error);
 
   return (
     <>
       <div role="status">
-        {healthy && causes.length ? (
-          <Verdict tone="warn" title={`${plural(causes.length, "warning needs", "warnings need")} attention.`}>
-            Every broker is up, and every partition has a leader and all its replicas.
-          </Verdict>
-        ) : (
-          !isLoading && <Verdict tone={healthy ? "good" : "bad"} title={sentence} />
-        )}
+        {hasRegion &&
+          (healthy && causes.length ? (
+            <Verdict tone="warn" title={`${plural(causes.length, "warning needs", "warnings need")} attention.`}>
+              Every broker is up, and every partition has a leader and all its replicas.
+            </Verdict>
+          ) : (
+            !isLoading && <Verdict tone={healthy ? "good" : "bad"} title={sentence} />
+          ))}
       </div>
       <CauseList causes={causes} />
     </>
