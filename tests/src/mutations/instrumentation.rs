@@ -16,7 +16,8 @@ const CRATE: &str = "raftline-planted";
 /// Returns the contents of the changed files and of the generated crate, keyed by their path relative to `root`.
 ///
 /// # Errors
-/// Fails if the text that a mutant replaces is missing from the source or is not unique.
+/// Fails if the text that a mutant replaces is missing from the source or is not unique, or if an edit has
+/// unbalanced brackets.
 pub fn instrument(root: &Path, faults: &[Mutant]) -> Result<BTreeMap<PathBuf, String>> {
     let mut files: BTreeMap<&Path, Vec<EditPlace<'_>>> = BTreeMap::new();
     for fault in faults {
@@ -96,6 +97,13 @@ struct EditPlace<'f> {
 
 /// Returns the byte range of `text` that `edit` replaces.
 fn find(text: &str, edit: &Edit) -> Result<Range<usize>> {
+    for code in [&edit.old, &edit.new] {
+        ensure!(
+            has_balanced_brackets(code),
+            "{code:?} has unbalanced brackets; replace a whole expression or whole statements"
+        );
+    }
+
     let once = |what: &str| match text.matches(what).count() {
         1 => Ok(text.find(what).unwrap_or_default()),
         0 => bail!("{what:?} was not found"),
@@ -112,6 +120,13 @@ fn find(text: &str, edit: &Edit) -> Result<Range<usize>> {
     };
 
     Ok(start..start + edit.old.len())
+}
+
+/// Returns whether `code` closes as many brackets of each kind as it opens. Otherwise it cannot be a branch of an `if`.
+fn has_balanced_brackets(code: &str) -> bool {
+    [('(', ')'), ('[', ']'), ('{', '}')]
+        .into_iter()
+        .all(|(open, close)| code.matches(open).count() == code.matches(close).count())
 }
 
 /// Returns the part `range` of the source `text`, in which each of `places` is replaced by code that chooses between
@@ -231,6 +246,14 @@ mod tests {
             text,
             r#"if raftline_planted::is("quiet") {  } else { f(); } g();"#
         );
+    }
+
+    #[test]
+    fn an_edit_of_half_an_expression_is_an_error() {
+        for edit in [("f(a,", "f(c,"), ("a", "g(a")] {
+            let error = planted("f(a, b);", &[fault("half", &[edit])]).unwrap_err();
+            assert!(format!("{error:#}").contains("unbalanced brackets"));
+        }
     }
 
     #[test]
