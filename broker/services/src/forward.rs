@@ -83,23 +83,27 @@ impl Forwarder {
         })
     }
 
-    /// Returns a connection to the broker's registered address, or to its configured address if it is not registered.
+    /// Returns the broker's registered address, or its configured address if it is not registered.
+    ///
+    /// The registered addresses in a copied data directory may be those of the original cluster. A copy therefore uses
+    /// only an address at which the broker has accepted its handshake.
+    fn address(&self, node: NodeId) -> Option<String> {
+        let is_copy = self.identity.is_marked_as_copy();
+        if !is_copy && let Some(record) = self.view.image().brokers.get(&node) {
+            return Some(record.grpc_address.clone());
+        }
+
+        let (address, state) = self.peers.states().remove(&node)?;
+        if is_copy && !state.connected {
+            return None;
+        }
+        Some(address)
+    }
+
+    /// Returns a connection to the broker.
     pub(crate) fn connection(&self, node: NodeId) -> BoxFuture<'_, Result<RemoteBroker, Refused>> {
         Box::pin(async move {
-            let address = self
-                .view
-                .image()
-                .brokers
-                .get(&node)
-                .map(|record| record.grpc_address.clone());
-            let address = address.or_else(|| {
-                self.peers
-                    .states()
-                    .get(&node)
-                    .map(|(address, _)| address.clone())
-            });
-
-            let Some(address) = address else {
+            let Some(address) = self.address(node) else {
                 return Err(ControllerError::NotLeader { leader: Some(node) }.into());
             };
 

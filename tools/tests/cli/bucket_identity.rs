@@ -344,6 +344,42 @@ fn a_copy_does_not_adopt_a_bucket_with_a_later_topic() {
 }
 
 #[test]
+fn a_copy_of_three_brokers_stays_apart_from_its_running_original() {
+    let bucket = Bucket::new();
+    let mut original = ThreeBrokers::start_all_with(1, &bucket.flags());
+    original.until_ok(&["backup", "create"]);
+
+    let mut copy = ThreeBrokers::unstarted();
+    for node in 1..=3 {
+        original.kill(node);
+    }
+    for node in 1..=3 {
+        copy_directory(&original.data_dir(node), &copy.data_dir(node));
+        original.start_one(node, &bucket.flags());
+    }
+    original.until_healthy();
+    original.write("t", "1\n");
+
+    // While their broker 3 is down, the copies try its registered address, which is the original's.
+    let flags = [&bucket.flags()[..], &["--adopt-copy"]].concat();
+    copy.start_one(1, &flags);
+    copy.start_one(2, &flags);
+    eventually_contains("is still connected as broker", || original.log(3));
+    until_warning(&copy, "bucket_unverified", "copies of its data directories");
+
+    copy.start_one(3, &flags);
+    copy.until_healthy();
+    copy.write("t", "2\n");
+    for node in 1..=3 {
+        assert!(copy.data_dir(node).join("copied").exists(), "{node}");
+    }
+
+    original.until_healthy();
+    original.until_ok(&["backup", "create"]);
+    assert_eq!((original.numbers(), copy.numbers()), (vec![1], vec![2]));
+}
+
+#[test]
 fn one_moved_broker_of_three_needs_no_adoption() {
     let bucket = Bucket::new();
     let mut cluster = ThreeBrokers::start_all_with(1, &bucket.flags());

@@ -52,8 +52,9 @@ pub struct PeerService {
     refused: Arc<KeyedLogLimit>,
 }
 
-/// The means to stop an incoming connection.
+/// An incoming connection's caller, and the means to stop the connection.
 struct ConnectionHandle {
+    remote: Remote,
     cancel: CancellationToken,
     /// Cancelled once the connection delivers no more messages.
     stopped: CancellationToken,
@@ -188,7 +189,7 @@ impl PeerService {
                     verdict: Some(welcome),
                 }));
 
-                let (ends, delivering) = self.replace(remote.node, class).await;
+                let (ends, delivering) = self.replace(remote, class).await;
                 self.shared
                     .known
                     .with_peer(remote.node, |peer| peer.reconnect.notify_one());
@@ -254,6 +255,10 @@ impl PeerService {
             }));
         }
 
+        if self.is_original_connected(&hello) {
+            return Ok(Err(self.shared.local.duplicate_refusal(&hello)));
+        }
+
         let shared = Arc::clone(&self.shared);
         let uptime = self.clock.monotonic().since(Monotonic::ZERO);
         let judge = move || {
@@ -267,17 +272,33 @@ impl PeerService {
         Ok(tokio::task::spawn_blocking(judge).await?)
     }
 
+    /// Returns whether another process with the caller's data directory id is still connected. The caller then runs on
+    /// a copy of that directory, and must not displace the original.
+    fn is_original_connected(&self, hello: &Hello) -> bool {
+        let streams = self.streams.lock();
+        let Some(current) = streams.get(&(NodeId(hello.from_node), ConnectionClass::Control))
+        else {
+            return false;
+        };
+
+        !current.stopped.is_cancelled()
+            && current.remote.incarnation.0 == hello.from_incarnation
+            && current.remote.boot.0 != hello.from_boot
+    }
+
     /// Registers a new connection, and stops the connections that the peer has abandoned for it. Returns the token that
     /// cancels the new connection, and a guard to drop once it delivers no more messages.
     async fn replace(
         &self,
-        node: NodeId,
+        remote: Remote,
         class: ConnectionClass,
     ) -> (CancellationToken, DropGuard) {
+        let node = remote.node;
         let cancel = self.stop.child_token();
         let stopped = CancellationToken::new();
         let delivering = stopped.clone().drop_guard();
         let handle = ConnectionHandle {
+            remote,
             cancel: cancel.clone(),
             stopped,
         };

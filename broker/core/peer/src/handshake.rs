@@ -252,6 +252,18 @@ impl Local {
         })
     }
 
+    /// Refuses a copy of a broker that is still running. The reason makes the copy return to its configured address for
+    /// this broker, and retry: the other process may also be one whose host has just crashed.
+    pub(crate) fn duplicate_refusal(&self, hello: &Hello) -> Refusal {
+        let text = format!(
+            "another process is still connected as broker {}. If this one runs on a copy of its data \
+             directory, stop the original, or block the copy's access to this cluster",
+            hello.from_node
+        );
+
+        self.refusal(RefusalReason::NotTheReceiver, hello, text)
+    }
+
     /// Explains a handshake that failed because this broker could not update its identity file.
     fn write_failure(&self, error: &raftline_identity::IdentityError) -> String {
         let own = self.identity.node();

@@ -153,8 +153,9 @@ impl Registrant<'_> {
 
         let is_here = |known: &BrokerRecord| known.grpc_address == self.addresses.grpc;
         // Without --join, ask only peers that have accepted this broker. Otherwise it could register with the wrong
-        // cluster.
-        let may_ask = |peer: &PeerState| peer.connected || !self.config.join.is_empty();
+        // cluster. So could a copy, whose saved addresses may be those of the original cluster.
+        let may_ask_any = !self.config.join.is_empty() && !self.identity.is_marked_as_copy();
+        let may_ask = |peer: &PeerState| peer.connected || may_ask_any;
         tokio::select! {
             biased;
             () = until_registered(self.identity.node(), self.view, is_here) => Ok(()),
