@@ -171,10 +171,17 @@ pub(crate) async fn loss(
         None => "unknown".to_owned(),
     };
 
+    let letters = match backlog.pending_dead_letters {
+        0 => String::new(),
+        pending => format!(
+            ", and {} not yet written",
+            output::counted(pending, "dead letter")
+        ),
+    };
+
     Ok(Some(format!(
-        "Share group {group} will lose its progress in {}, and {} not yet written. Its backlog there is {records}.",
-        output::counted(partitions.len(), "partition"),
-        output::counted(backlog.pending_dead_letters, "dead letter")
+        "Share group {group} will lose its progress in {}{letters}. Its backlog there is {records}.",
+        output::counted(partitions.len(), "partition")
     )))
 }
 

@@ -228,6 +228,8 @@ fn deleting_a_topic_shows_its_records_and_its_backup() {
 
     assert_asks(&broker, "topic delete saved", "saved: 3 records");
     assert_asks(&broker, "topic delete saved", "The last backup has it");
+    assert_asks(&broker, "topic delete saved", "B in the bucket.");
+    assert_asks(&broker, "topic delete other", "B on disk.");
     assert_asks(&broker, "topic delete other third", "does not have it");
     assert_runs_unasked(&broker, "topic delete nosuch --if-exists");
 
@@ -260,7 +262,7 @@ fn configs_that_can_delete_records_need_an_answer() {
 
     for (config, text) in [
         ("retention.ms=30", "records for 30 milliseconds"),
-        ("retention.bytes=1", "1 bytes per partition"),
+        ("retention.bytes=1", "1 byte per partition"),
         ("cleanup.policy=compact", "only the last record of each key"),
     ] {
         let text = format!("{text}, which can permanently delete up to 3 of");
@@ -317,7 +319,7 @@ fn deleting_offsets_progress_or_schemas_needs_an_answer() {
     run(&broker, "share reset q --new --topic t --to-earliest");
     let reset = "share reset q --topic t -p 1 --to-latest";
     assert_asks(&broker, "share delete q", "progress in 2 partitions");
-    assert_asks(&broker, reset, "progress in 1 partition,");
+    assert_asks(&broker, reset, "in 1 partition. Its backlog");
     assert_runs_unasked(&broker, &format!("{reset} --dry-run"));
 
     broker.ok(&["schema", "register", "s"], br#""string""#);

@@ -3,7 +3,7 @@
 use crate::support::clock::wall_ms;
 use crate::support::global_options::GlobalOptions;
 use crate::support::last_backup;
-use crate::support::output::count;
+use crate::support::output::{count, counted};
 use crate::support::partitions::offset_ranges;
 use raftline_client::descriptions::TopicDescription;
 use raftline_client::{Admin, PartitionIndex, StartAt, Timestamp, TopicPartition};
@@ -127,7 +127,7 @@ fn stricter_rules(before: Settings, after: Settings) -> Vec<(String, StartAt)> {
         && before.retention_bytes.is_none_or(|old| bytes < old)
     {
         rules.push((
-            format!("{} bytes per partition", count(bytes)),
+            format!("{} per partition", counted(bytes, "byte")),
             StartAt::End,
         ));
     }

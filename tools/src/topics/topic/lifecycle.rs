@@ -1,7 +1,7 @@
 //! `raftline topic create` and `raftline topic delete`, for one topic or many.
 
 use super::names::{self, TopicPatterns};
-use super::usage::TopicUsage;
+use super::usage::{TopicUsage, remote_sizes};
 use super::{CreateArgs, DeleteTopicsArgs, cap_warning};
 use crate::support::failure::{Code, require};
 use crate::support::global_options::GlobalOptions;
@@ -106,6 +106,8 @@ pub(super) async fn loss(
     }
 
     let usage = TopicUsage::fetch(common, &admin, &metadata).await;
+    let uploaded = Box::pin(remote_sizes(common, &admin)).await;
+    let uploaded = uploaded.unwrap_or_default();
     let backup = LastBackup::fetch(common, &admin).await;
 
     let mut text = format!(
@@ -129,6 +131,11 @@ pub(super) async fn loss(
         text += &format!("\n  {name}: {contents}");
         if let Some(size) = usage.bytes(topic) {
             text += &format!(", {} on disk", bytes(size));
+        }
+        if let Some(&size) = uploaded.get(name)
+            && size > 0
+        {
+            text += &format!(", {} in the bucket", bytes(size));
         }
         text += &format!(". {}", backup.remark(&topic.id));
     }
