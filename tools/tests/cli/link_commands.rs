@@ -269,6 +269,13 @@ fn a_check_accepts_commas_and_reports_an_empty_selection() {
         "{text}"
     );
     assert!(warning.contains("write 'orders.*'"), "{warning}");
+
+    // The verdict counts that warning too.
+    let text = target.text(&words(&format!("{check} inventory*")), b"");
+    assert!(
+        text.contains("Ready to link") && !text.contains("0 warnings"),
+        "{text}"
+    );
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use super::selection::Selection;
 use super::settings::{self, SettingsArgs, fact};
-use super::{DRY_RUN, problems};
+use super::{DRY_RUN, patterns, problems};
 use crate::support::failure::{Code, require, verdict};
 use crate::support::global_options::GlobalOptions;
 use crate::support::output::{self, counted, table};
@@ -44,9 +44,11 @@ pub(super) async fn check(
     links: &LinkCalls,
     settings: SettingsArgs,
 ) -> anyhow::Result<ExitCode> {
-    let request = pb::CheckLinkRequest {
-        link: Some(settings.named("")),
-    };
+    let link = settings.named("");
+    let wildcards =
+        patterns::wildcard_count(&link.topics) + patterns::wildcard_count(&link.excluded_topics);
+
+    let request = pb::CheckLinkRequest { link: Some(link) };
     let progress = Progress::start("Checking the source");
     let report = links.check_link(&request).await?;
     drop(progress);
@@ -73,7 +75,7 @@ pub(super) async fn check(
 
     let errors = problems::count(&report.problems, Severity::Error);
     let warnings = counted(
-        problems::count(&report.problems, Severity::Warning),
+        problems::count(&report.problems, Severity::Warning) + wildcards,
         "warning",
     );
     text += &problems::text(&report.problems);

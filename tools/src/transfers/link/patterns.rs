@@ -21,6 +21,14 @@ pub(super) fn of_topics(values: &[String]) -> Vec<String> {
     patterns
 }
 
+/// Counts the patterns that [`of_topics`] warns of.
+pub(super) fn wildcard_count(patterns: &[String]) -> usize {
+    patterns
+        .iter()
+        .filter(|pattern| wildcard_prefix(pattern).is_some())
+        .count()
+}
+
 /// Splits at the commas that are not part of the expression's syntax. No topic name has a comma.
 fn split(value: &str) -> Vec<String> {
     let mut parts = Vec::new();
@@ -56,12 +64,12 @@ fn split(value: &str) -> Vec<String> {
     parts
 }
 
-/// Returns `orders` for `orders*`.
+/// Returns `orders` for `orders*`. A lone `*` is invalid, and its error already has the same advice.
 fn wildcard_prefix(pattern: &str) -> Option<&str> {
     let prefix = pattern.strip_suffix('*')?;
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
 
-    if prefix.ends_with('.') || !prefix.bytes().all(is_plain) {
+    if prefix.is_empty() || prefix.ends_with('.') || !prefix.bytes().all(is_plain) {
         return None;
     }
     Some(prefix)
@@ -88,7 +96,7 @@ mod tests {
     #[test]
     fn a_star_after_a_plain_name_is_taken_for_a_wildcard() {
         assert_eq!(wildcard_prefix("orders-*"), Some("orders-"));
-        for pattern in ["orders", "orders.*", r"orders\d*", "orders[0-9]*"] {
+        for pattern in ["*", "orders", "orders.*", r"orders\d*", "orders[0-9]*"] {
             assert_eq!(wildcard_prefix(pattern), None, "{pattern}");
         }
     }
