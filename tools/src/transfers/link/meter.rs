@@ -200,7 +200,7 @@ fn scaled(value: u64, numerator: u64, denominator: u64) -> u64 {
 }
 
 /// The time over which the rate is averaged, because a link copies in bursts.
-const RATE_WINDOW: Duration = Duration::from_secs(10);
+const RATE_WINDOW: Duration = Duration::from_secs(60);
 
 /// A link that keeps up learns the source's end every second.
 const REPORT_AGE_MAX_MS: u64 = 5000;
