@@ -135,7 +135,7 @@ impl LocalController {
     }
 }
 
-/// Returns what [`ControllerError::Busy`] means for a command that has to wait for a change of the metadata voters.
+/// Returns what [`ControllerError::Busy`] means for a command that has to wait for a change among the brokers.
 const fn busy_text(command: &ControllerCommand) -> Option<&'static str> {
     match command {
         ControllerCommand::RemoveBroker { .. } => Some(
@@ -145,6 +145,10 @@ const fn busy_text(command: &ControllerCommand) -> Option<&'static str> {
         ControllerCommand::AdmitBroker { .. } => {
             Some("the cluster cannot add a broker until another change has finished")
         }
+        ControllerCommand::RaiseFeatureLevel { .. } => Some(
+            "the feature level was not changed, because a broker is restarting or another change to the \
+             cluster is still in progress: try again in a moment",
+        ),
         _ => None,
     }
 }

@@ -66,6 +66,12 @@ pub(super) fn raise(situation: Situation<'_>, asked: u32) -> Plan {
         return Err(cannot_change(&why));
     }
 
+    // A restarted broker counts as up before its first heartbeat. Until then, its level is that of the old process.
+    let is_restarting = |node: &NodeId| conditions.get(node).is_some_and(|it| it.stopping);
+    if image.brokers.keys().any(is_restarting) {
+        return Err(ControllerError::Busy);
+    }
+
     let known = |node: &NodeId| conditions.get(node).map_or(1, level_of);
     let newest = image
         .brokers
@@ -130,6 +136,15 @@ mod tests {
     /// Tries to raise a cluster's feature level from `now` to `level`. `known` holds each broker's highest supported
     /// level, or `None` for a broker that is down.
     fn asked(now: u32, known: &[Option<u32>], level: u32) -> Result<(bool, u32), String> {
+        asked_while_stopping(None, now, known, level)
+    }
+
+    fn asked_while_stopping(
+        stopping: Option<NodeId>,
+        now: u32,
+        known: &[Option<u32>],
+        level: u32,
+    ) -> Result<(bool, u32), String> {
         let mut image = MetadataImage::default();
         let cluster = MetadataRecord::Cluster {
             id: ClusterId(1),
@@ -157,6 +172,7 @@ mod tests {
                     node,
                     Condition {
                         feature_level_max,
+                        stopping: stopping == Some(node),
                         ..Condition::default()
                     },
                 );
@@ -222,6 +238,18 @@ mod tests {
                 .unwrap_err()
                 .contains("the cluster is at feature level 2")
         );
+    }
+
+    #[test]
+    fn the_level_of_a_stopping_process_decides_nothing() {
+        for old_level in [1, 2] {
+            let known = [Some(2), Some(2), Some(old_level)];
+
+            assert_eq!(
+                asked_while_stopping(Some(NodeId(3)), 1, &known, 0),
+                Err(format!("{}", ControllerError::Busy))
+            );
+        }
     }
 
     #[test]
