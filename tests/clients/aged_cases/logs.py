@@ -105,8 +105,11 @@ def has_records(data_dir: pathlib.Path, group: int) -> bool:
     return any(entry.kind == DATA for entry in read_log(data_dir, group))
 
 
-def add_past(data_dirs: list[pathlib.Path], group: int, batch_count: int) -> None:
-    """Rewrites each replica as if its last batch had been repeated `batch_count` times, with regular compactions."""
+def add_past(data_dirs: list[pathlib.Path], group: int, batch_count: int, absent_dir: pathlib.Path | None = None) -> None:
+    """Rewrites each replica as if its last batch had been repeated `batch_count` times, with regular compactions.
+
+    The replica in `absent_dir` stays unchanged. The past must still continue its log, which may have the latest term.
+    """
     logs = [read_log(data_dir, group) for data_dir in data_dirs]
     entries = max(logs, key=lambda log: (log[-1].term, log[-1].index))
     batch = next(entry for entry in reversed(entries) if entry.kind == DATA)
@@ -133,6 +136,9 @@ def add_past(data_dirs: list[pathlib.Path], group: int, batch_count: int) -> Non
     entries.append(Entry(COMMAND, term, index + 1, offset, 0, COMPACT_COMMAND.pack(1, 1, index, offset, 0, 0)))
 
     for data_dir in data_dirs:
+        if data_dir == absent_dir:
+            continue
+
         write_compacted(data_dir, group, entries, removed_bytes=batch_count * len(batch.encode(group)))
         mark_committed(data_dir, group, entries[-1])
 

@@ -60,13 +60,14 @@ class AgedSite(BalancedSite):
         The absent broker misses that past.
         """
         partitions = [partition for topic in COMPACTED_TOPICS for partition in self.partitions(topic)]
-        data_dirs = [self.data_dir(broker) for broker in self.processes if broker != absent_broker]
+        data_dirs = [self.data_dir(broker) for broker in self.processes]
+        absent_dir = None if absent_broker is None else self.data_dir(absent_broker)
         for broker in list(self.processes):
             self.stop(broker)
 
         for partition in partitions:
             if logs.has_records(data_dirs[0], partition["group"]):
-                logs.add_past(data_dirs, partition["group"], past_batches)
+                logs.add_past(data_dirs, partition["group"], past_batches, absent_dir)
                 self.aged_groups[f"{partition['topic']}/{partition['partition']}"] = partition["group"]
         same(len(self.aged_groups), len(COMPACTED_TOPICS))
 
