@@ -2,6 +2,7 @@
 
 use crate::common::Broker;
 use crate::wording::assert_wording;
+use raftline_wait::eventually;
 use std::io::Write as _;
 use std::process::{Command, Stdio};
 
@@ -225,6 +226,13 @@ fn deleting_a_topic_shows_its_records_and_its_backup() {
     run(&broker, "topic create other third -p 1");
     run(&broker, "produce saved --template a --count 3");
     run(&broker, "backup create");
+
+    // A leader reports a backup's upload at its next check of the partition.
+    eventually("the uploaded bytes", || {
+        let topic = broker.json(&["topic", "describe", "saved"], b"");
+        let uploaded = topic["uploads"][0]["remote_bytes"].as_u64();
+        (uploaded > Some(0)).then_some(()).ok_or(topic)
+    });
 
     assert_asks(&broker, "topic delete saved", "saved: 3 records");
     assert_asks(&broker, "topic delete saved", "The last backup has it");
