@@ -159,7 +159,6 @@ fn health_reports_each_problem_of_a_broker() {
     let (refusal, _) = message.split_once("`raftline").expect(&message);
     assert_wording("transfer to an offline replica", refusal);
 
-    // Leave one free file descriptor, which the health request's connection takes.
     let pid = three.pid(1);
     let nofile = rustix::process::Resource::Nofile;
     let own = rustix::process::getrlimit(nofile);
@@ -171,11 +170,12 @@ fn health_reports_each_problem_of_a_broker() {
     let is_open = |descriptor: &u64| {
         std::fs::exists(format!("/proc/{}/fd/{descriptor}", pid.as_raw_pid())).expect("it is ours")
     };
-    limit(
-        (0..)
-            .find(|descriptor| !is_open(descriptor))
-            .map(|free| free + 1),
-    );
+
+    // The free descriptor is for the CLI's connection. After an election a log may take it, so each attempt calls this.
+    let leave_one_descriptor = || {
+        let free = (0..).find(|descriptor| !is_open(descriptor));
+        limit(free.map(|free| free + 1));
+    };
 
     let others = [
         "disk_full",
@@ -189,29 +189,28 @@ fn health_reports_each_problem_of_a_broker() {
     ]
     .map(|code| json!({ "code": code }));
 
-    three.until_problems(
-        &[
-            json!({ "code": "replica_offline", "broker": 2, "topic": "t", "partition": 4 }),
-            json!({ "code": "file_descriptors_low" }),
-        ],
-        &others,
-    );
+    eventually("a shortage of descriptors", || {
+        leave_one_descriptor();
+        three.check_problems(
+            &[
+                json!({ "code": "replica_offline", "broker": 2, "topic": "t", "partition": 4 }),
+                json!({ "code": "file_descriptors_low" }),
+            ],
+            &others,
+        )
+    });
 
     // Logs wait for a descriptor, to be opened or written, and resume as soon as one is available.
-    three.run(&[
-        "topic",
-        "create",
-        "u",
-        "--partitions",
-        "9",
-        "--replication",
-        "3",
-    ]);
+    let create = "topic create u --partitions 9 --replication 3 --if-not-exists";
+    eventually("a log to wait for a descriptor", || {
+        let log = three.log(1);
+        if log.contains(&event("log_open_delayed")) || log.contains(&event("log_append_failed")) {
+            return Ok(());
+        }
 
-    let waits = |log: &str| {
-        log.contains(&event("log_open_delayed")) || log.contains(&event("log_append_failed"))
-    };
-    eventually("a log to wait for a descriptor", || waits(&three.log(1)));
+        leave_one_descriptor();
+        Err(three.run(&Vec::from_iter(create.split(' '))))
+    });
 
     limit(own.maximum);
     three.until_problems(

@@ -268,36 +268,45 @@ impl ThreeBrokers {
         self.until_problems(&[expected], &[json!({})]).remove(0)
     }
 
-    /// Waits until `cluster health` reports all `expected` problems, and otherwise only `tolerated` ones. Returns the
-    /// messages of the expected problems. [`is_match`] describes the patterns.
+    /// Retries [`ThreeBrokers::check_problems`] until it succeeds.
     #[track_caller]
     pub fn until_problems(&self, expected: &[Value], tolerated: &[Value]) -> Vec<String> {
         eventually(&format!("the problems to be {expected:?}"), || {
-            let (code, health) = self.run(&["cluster", "health"]);
-            let problems = health["problem_details"]
-                .as_array()
-                .cloned()
-                .unwrap_or_default();
-
-            let messages: Vec<_> = expected
-                .iter()
-                .filter_map(|pattern| problems.iter().find(|problem| is_match(problem, pattern)))
-                .map(|problem| problem["message"].as_str().expect("a message").to_owned())
-                .collect();
-            let is_allowed = |problem| {
-                expected
-                    .iter()
-                    .chain(tolerated)
-                    .any(|pattern| is_match(problem, pattern))
-            };
-            if messages.len() < expected.len() || !problems.iter().all(is_allowed) {
-                return Err(health);
-            }
-
-            assert_eq!(code, Some(if expected.is_empty() { 0 } else { 10 }));
-            assert_eq!(health["healthy"], expected.is_empty());
-            Ok(messages)
+            self.check_problems(expected, tolerated)
         })
+    }
+
+    /// Checks that `cluster health` reports all `expected` problems, and otherwise only `tolerated` ones. Returns the
+    /// messages of the expected problems, or else the report. [`is_match`] describes the patterns.
+    pub fn check_problems(
+        &self,
+        expected: &[Value],
+        tolerated: &[Value],
+    ) -> Result<Vec<String>, Value> {
+        let (code, health) = self.run(&["cluster", "health"]);
+        let problems = health["problem_details"]
+            .as_array()
+            .cloned()
+            .unwrap_or_default();
+
+        let messages: Vec<_> = expected
+            .iter()
+            .filter_map(|pattern| problems.iter().find(|problem| is_match(problem, pattern)))
+            .map(|problem| problem["message"].as_str().expect("a message").to_owned())
+            .collect();
+        let is_allowed = |problem| {
+            expected
+                .iter()
+                .chain(tolerated)
+                .any(|pattern| is_match(problem, pattern))
+        };
+        if messages.len() < expected.len() || !problems.iter().all(is_allowed) {
+            return Err(health);
+        }
+
+        assert_eq!(code, Some(if expected.is_empty() { 0 } else { 10 }));
+        assert_eq!(health["healthy"], expected.is_empty());
+        Ok(messages)
     }
 
     #[track_caller]
