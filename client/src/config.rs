@@ -283,6 +283,8 @@ pub struct GroupConsumerConfig {
     pub consumer: ConsumerConfig,
     /// Where to start reading a partition that has no committed offset. If this is an offset outside the partition's
     /// range, the nearest valid offset is used.
+    ///
+    /// If a consumer with [`StartAt::End`] crashes before its first commit, its successor starts at the new end.
     pub start: StartAt,
     pub auto_commit: AutoCommit,
     pub processed: Processed,

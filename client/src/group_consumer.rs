@@ -524,8 +524,8 @@ impl GroupConsumer {
     }
 
     /// Starts reading newly assigned partitions at their committed offsets. A partition without one starts at the
-    /// configured position, and that offset is committed at once. Otherwise, with `StartAt::End`, a later owner of the
-    /// partition would look up the end again and skip records.
+    /// configured position. The next commit includes that offset, even if no record arrives, so that a later owner of the
+    /// partition does not look up `StartAt::End` again and skip records.
     async fn start_reading(
         &mut self,
         added: BTreeSet<TopicPartition>,
