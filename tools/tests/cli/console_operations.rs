@@ -169,10 +169,17 @@ fn the_console_has_the_history_of_a_lagging_group() {
     let billing = json!("billing");
     get_until(&broker, "lagging-groups", "/rows/0/group", &billing);
 
-    let view = "group-history?name=billing";
-    let history = get_until(&broker, view, "/rows/0/group", &billing);
-    let samples = history["rows"][0]["samples"].as_array().unwrap();
-    let last = samples.last().unwrap();
-    assert_eq!(last["lag"], 1);
-    assert_eq!(last["committed"], 1);
+    // A sample may be from before the consumer's last commit.
+    eventually("a sample of the last commit", || {
+        let view = "group-history?name=billing";
+        let history = get_until(&broker, view, "/rows/0/group", &billing);
+        let samples = history["rows"][0]["samples"].as_array().unwrap();
+        let last = samples.last().unwrap();
+
+        if last["lag"] == 1 && last["committed"] == 1 {
+            Ok(())
+        } else {
+            Err(last.clone())
+        }
+    });
 }

@@ -70,6 +70,13 @@ async fn a_node_waits_until_its_replica_has_applied_a_command() {
     let follower = cluster.group(2).await;
 
     leader.propose("a".into()).await.unwrap();
+
+    // After an election, the reply may arrive before node 1 has applied the command.
+    eventually_async("node 1 to apply the command", async || {
+        leader.query(0, Consistency::Local).await == Ok((1, String::new()))
+    })
+    .await;
+
     let next = leader.applied_offset().await.unwrap();
     let impatient = follower.with_timeout(Duration::from_millis(50));
     assert_eq!(

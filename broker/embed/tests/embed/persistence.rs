@@ -217,12 +217,19 @@ async fn a_replica_that_finds_damage_is_rebuilt_and_one_that_moves_is_deleted() 
     group.propose(5).await.unwrap();
 
     // The leader answers a proposal, so only a query shows that this node's replica has applied it.
-    assert_eq!(value(&group).await, 5);
+    eventually_async("this node's replica to apply the command", async || {
+        group.query((), Consistency::Local).await == Ok(5)
+    })
+    .await;
     let applied = group.applied_offset().await.unwrap();
 
+    // Only a query finds the damage, and the leader answers those that this replica refuses during an election.
     switches[0].store(true, Ordering::SeqCst);
-    assert_eq!(value(&group).await, 5);
-    eventually_async("the rebuild", async || !switches[0].load(Ordering::SeqCst)).await;
+    eventually_async("the rebuild", async || {
+        assert_eq!(value(&group).await, 5);
+        !switches[0].load(Ordering::SeqCst)
+    })
+    .await;
     group.wait_until_applied(applied - 1).await.unwrap();
     assert_eq!(group.query((), Consistency::Local).await, Ok(5));
 

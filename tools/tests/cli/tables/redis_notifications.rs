@@ -1,7 +1,7 @@
 //! Keyspace notifications on real brokers.
 
 use super::redis::{data_dir, exchange, start, words};
-use super::redis_workers::{Connection, cluster};
+use super::redis_workers::{Connection, steady_cluster};
 use crate::common::eventually_contains;
 use std::path::Path;
 
@@ -16,7 +16,7 @@ fn subscribe(data_dir: &Path, event: &str) -> Connection {
 
 #[test]
 fn the_setting_holds_on_every_broker_and_after_a_failover() {
-    let (mut three, [leader, second, third]) = cluster();
+    let (mut three, [leader, second, third]) = steady_cluster();
     let [second, third] = [second, third].map(|node| three.data_dir(node));
     let set = "CONFIG SET notify-keyspace-events Egx\n";
     assert_eq!(exchange(&second, set), "+OK");

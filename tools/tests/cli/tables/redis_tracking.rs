@@ -1,7 +1,7 @@
 //! `CLIENT TRACKING` on real brokers.
 
 use super::redis::{data_dir, exchange, start, words};
-use super::redis_workers::{Connection, cluster};
+use super::redis_workers::{Connection, steady_cluster};
 use std::path::Path;
 
 fn tracking(data_dir: &Path, options: &str) -> Connection {
@@ -23,7 +23,7 @@ fn ask(client: &mut Connection, lines: &str) -> String {
 fn each_invalidation_follows_its_reply_and_a_failover_closes_the_connection() {
     const WRITES: usize = 200;
 
-    let (mut three, [leader, second, _]) = cluster();
+    let (mut three, [leader, second, _]) = steady_cluster();
     let mut client = tracking(&three.data_dir(second), "");
     let mut writer = Connection::open(&three.data_dir(leader), "SET n 0");
     assert_eq!(writer.reply(), "OK");

@@ -66,7 +66,21 @@ pub fn until_blocked(data_dir: &Path, count: usize) {
 
 /// Starts three brokers, and returns them with the table's leader and followers.
 pub fn cluster() -> (ThreeBrokers, [usize; 3]) {
-    let three = ThreeBrokers::start_all_with(1, &["--redis", "127.0.0.1:0"]);
+    cluster_with(&[])
+}
+
+/// Works like [`cluster`], but the leader survives a pause of a second. An election closes subscribers and trackers.
+pub fn steady_cluster() -> (ThreeBrokers, [usize; 3]) {
+    cluster_with(&[
+        "--alive-lapse-ms=2500",
+        "--election-timeout-min-ms=2500",
+        "--election-timeout-max-ms=3750",
+        "--preferred-leader-after-ms=0",
+    ])
+}
+
+fn cluster_with(flags: &[&str]) -> (ThreeBrokers, [usize; 3]) {
+    let three = ThreeBrokers::start_all_with(1, &[&["--redis", "127.0.0.1:0"], flags].concat());
     three.text(&words("table create redis --redis --replication 3"));
     assert_eq!(exchange(&three.data_dir(1), "SET ready 1\n"), "+OK");
 
@@ -105,7 +119,7 @@ fn waiters_on_different_brokers_are_served_in_order_and_a_departed_one_gets_noth
 
 #[test]
 fn a_failover_keeps_waiters_and_scripts_and_disconnects_subscribers() {
-    let (mut three, [leader, second, third]) = cluster();
+    let (mut three, [leader, second, third]) = steady_cluster();
     let [second, third] = [second, third].map(|node| three.data_dir(node));
 
     let mut worker = Connection::open(&second, "XREAD BLOCK 0 STREAMS events $");
