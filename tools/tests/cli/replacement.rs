@@ -859,14 +859,15 @@ fn partition_that_lost_all_replicas_stays_leaderless_until_recovered() {
         three.start_one(node, &[]);
     }
 
-    eventually("two empty replicas", || {
+    // During an election, `--all` would also select t/0, and then stop because its plan is out of date.
+    eventually("t/0 to be rebuilt", || three.under_replicated() == 0);
+
+    eventually("only two empty replicas to lack a leader", || {
         let plan = three.until_ok(&["partition", "recover", "--all", "--dry-run"]);
         let partitions = plan["partitions"].as_array().unwrap();
-        partitions
-            .iter()
-            .filter(|plan| plan["topic"] == "single" && plan["end_offset"] == 0)
-            .count()
-            == 2
+        let is_empty = |plan: &Value| plan["topic"] == "single" && plan["end_offset"] == 0;
+
+        partitions.len() == 2 && partitions.iter().all(is_empty)
     });
 
     let listed = three
