@@ -134,9 +134,12 @@ async fn a_partly_restored_directory_is_rejected() {
         )
     });
 
+    cluster.pause(node);
     for (part, backup) in &parts {
         copy(part, backup);
     }
+    cluster.resume(node);
+
     produce(&client, 100).await;
     cluster.kill(node);
 
@@ -157,7 +160,11 @@ async fn an_old_backup_copied_over_the_directory_is_rejected() {
     let node = NodeId(3);
     let dir = cluster.data_dir(node).to_path_buf();
     let backup = PathBuf::from(format!("{}.backup", dir.display()));
+
+    // A copy of a running broker can have a newer `floors` than `state`. The broker would rebuild that as damage.
+    cluster.pause(node);
     copy(&dir, &backup);
+    cluster.resume(node);
 
     let recorded = || std::fs::read(dir.join("recorded")).ok();
     // Wait for two updates of `recorded`, since the first may describe state that the backup already has.
