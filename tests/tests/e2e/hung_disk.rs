@@ -34,12 +34,17 @@ async fn all_partitions_stay_writable_while_one_disk_hangs() {
         .await
         .expect("a topic is created");
 
-    let metadata = cluster.wait_until_ready(&client, &[TOPIC]).await;
-    let partitions = metadata.topics.iter().flat_map(|topic| &topic.partitions);
-    let led = partitions
-        .filter(|partition| partition.leader_node == Some(VICTIM.0))
-        .count();
-    assert!(led >= 2, "the victim leads {led} partitions");
+    // After an unplanned election, leadership returns to the preferred leader once it has been healthy for 30 s.
+    let led = eventually_async("the victim to lead at least two partitions", async || {
+        let metadata = cluster.wait_until_ready(&client, &[TOPIC]).await;
+        let partitions = metadata.topics.iter().flat_map(|topic| &topic.partitions);
+        let led = partitions
+            .filter(|partition| partition.leader_node == Some(VICTIM.0))
+            .count();
+
+        if led >= 2 { Ok(led) } else { Err(led) }
+    })
+    .await;
 
     write_everywhere(&client).await;
 

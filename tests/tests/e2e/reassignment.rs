@@ -85,10 +85,7 @@ async fn a_partition_is_reassigned_under_load_without_losing_records() {
     }
 
     // Kill the leader while its replica is being removed.
-    let leader = partition(&client)
-        .await
-        .leader_node
-        .expect("it is written to");
+    let leader = eventually_async("a leader", async || partition(&client).await.leader_node).await;
     let mut others = vec![4];
     others.extend([1, 2, 3].into_iter().filter(|node| *node != leader));
     go(&others).await;

@@ -34,8 +34,18 @@ fn replace_with_copy(cluster: &ThreeBrokers, node: usize) {
     copy_directory(&moved, &directory);
 }
 
+/// Waits until a leader reports the uploads of `events/0`. During an election, the figures are null.
 fn uploads(cluster: &ThreeBrokers) -> Value {
-    cluster.run(&words("bucket status --topic events")).1[0]["partitions"][0].clone()
+    eventually("a leader's upload status", || {
+        let (_, topics) = cluster.run(&words("bucket status --topic events"));
+        let status = &topics[0]["partitions"][0];
+
+        if status["leader"].is_null() {
+            Err(topics)
+        } else {
+            Ok(status.clone())
+        }
+    })
 }
 
 fn until_uploads(cluster: &ThreeBrokers, field: &str, expected: u64) {
@@ -66,7 +76,7 @@ fn a_broker_with_another_bucket_or_none_uploads_nothing_and_leads_nothing() {
         cluster.start_one(node, &bucket.flags());
     }
 
-    let create = format!("topic create events {TIERED} --replication 3");
+    let create = format!("topic create events {TIERED} --replication 3 --if-not-exists");
     until_warning(
         &cluster,
         "bucket_missing",
@@ -123,7 +133,7 @@ fn a_cluster_moves_to_a_copy_of_its_bucket_and_deletes_nothing_meanwhile() {
     let (old, new) = (Bucket::new(), Bucket::new());
     let mut cluster = ThreeBrokers::start_all_with(1, &old.flags());
     cluster.until_ok(&words(&format!(
-        "topic create events {TIERED} --replication 3"
+        "topic create events {TIERED} --replication 3 --if-not-exists"
     )));
     cluster.write("events", "before\n");
     until_uploads(&cluster, "local_start_offset", 1);
@@ -391,7 +401,7 @@ fn one_moved_broker_of_three_needs_no_adoption() {
     cluster.until_healthy();
 
     cluster.until_ok(&words(&format!(
-        "topic create events {TIERED} --replication 3"
+        "topic create events {TIERED} --replication 3 --if-not-exists"
     )));
     cluster.until_ok(&words("partition move events/0 --replicas 1"));
     cluster.write("events", "a\n");

@@ -89,8 +89,10 @@ fn add_drain_and_replication_changes_move_replicas() {
     let message = first.assert_fails(&["cluster", "drain", "9"], b"", "unknown_broker");
     assert!(message.contains("1,2,3"), "{message}");
 
-    let told: Value = first.json(&["cluster", "status"], b"");
-    assert_eq!(told["healthy"], true, "{told}");
+    eventually("a healthy status", || {
+        let status: Value = first.json(&["cluster", "status"], b"");
+        (status["healthy"] == true).then_some(()).ok_or(status)
+    });
 }
 
 #[test]

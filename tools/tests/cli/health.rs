@@ -11,10 +11,19 @@ use serde_json::json;
 /// The topic's partition count. It is large enough for the test to notice if a broker logs one line per partition.
 const PARTITIONS: usize = 36;
 
+/// Waits until `expected` partitions are under-replicated. A broker that pauses is briefly out of sync.
+#[track_caller]
+fn until_under_replicated(three: &ThreeBrokers, expected: usize) {
+    eventually(&format!("{expected} under-replicated partitions"), || {
+        let count = three.under_replicated();
+        (count == expected).then_some(()).ok_or(count)
+    });
+}
+
 #[test]
 fn broker_failure_logs_a_few_lines_and_health_reports_its_effects() {
     let mut three = ThreeBrokers::start(PARTITIONS);
-    assert_eq!(three.under_replicated(), 0);
+    until_under_replicated(&three, 0);
 
     let before = three.log(1).len();
     three.kill(3);
@@ -30,7 +39,7 @@ fn broker_failure_logs_a_few_lines_and_health_reports_its_effects() {
     // A backlog may follow the list.
     let list = problems[1].split_inclusive("33").next().unwrap();
     assert_wording("many partitions out of sync", list);
-    assert_eq!(three.under_replicated(), PARTITIONS);
+    until_under_replicated(&three, PARTITIONS);
 
     eventually("a log line about the new leaders", || {
         three.log(1)[before..].contains(&event("leaders_changed"))
@@ -53,7 +62,7 @@ fn broker_failure_logs_a_few_lines_and_health_reports_its_effects() {
     // An unreachable peer is retried repeatedly, but logged only once.
     three.start_one(3, &[]);
     three.until_healthy();
-    assert_eq!(three.under_replicated(), 0);
+    until_under_replicated(&three, 0);
 
     three.kill(1);
     three.kill(2);
@@ -143,7 +152,7 @@ fn health_reports_each_problem_of_a_broker() {
         ],
         &[],
     );
-    assert_eq!(three.under_replicated(), 1);
+    until_under_replicated(&three, 1);
 
     let (_, topics) = three.run(&["topic", "list"]);
     assert_eq!(topics[0]["partitions"][4]["under_replicated"], true);
@@ -226,19 +235,24 @@ fn health_reports_each_problem_of_a_broker() {
 fn health_warns_if_one_broker_leads_all_partitions() {
     // On a busy machine, the first leaderships would otherwise return before the last has moved.
     let three = ThreeBrokers::start_all_with(PARTITIONS, &["--preferred-leader-after-ms=0"]);
-    for partition in 0..PARTITIONS {
-        let place = format!("t/{partition}");
-        // Another transfer may be in progress. A transfer to the current leader succeeds.
-        eventually("the transfer", || {
-            three.run(&["partition", "transfer", &place, "--to", "1"]).0 == Some(0)
-        });
-    }
 
-    // Right after a transfer, the new leader may not have been announced yet.
-    let health = three.until_ok(&["cluster", "health"]);
-    assert_eq!(health["healthy"], true, "{health}");
+    // An election may take a leadership from broker 1 again, so each attempt repeats the transfers.
+    eventually("a warning that broker 1 leads all partitions", || {
+        for partition in 0..PARTITIONS {
+            let place = format!("t/{partition}");
+            // Another transfer may be in progress. A transfer to the current leader succeeds.
+            three.until_ok(&["partition", "transfer", &place, "--to", "1"]);
+        }
 
-    let warning = &health["warning_details"][0];
-    assert_eq!(warning["code"], "uneven_leaders", "{health}");
-    assert_eq!(warning["count"], PARTITIONS, "{health}");
+        // Right after a transfer, the new leader may not have been announced yet.
+        let health = three.until_ok(&["cluster", "health"]);
+        assert_eq!(health["healthy"], true, "{health}");
+
+        let warning = &health["warning_details"][0];
+        if warning["code"] == "uneven_leaders" && warning["count"] == PARTITIONS {
+            Ok(())
+        } else {
+            Err(health)
+        }
+    });
 }

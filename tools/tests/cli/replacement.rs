@@ -148,7 +148,13 @@ fn broker_is_removed_once_others_have_its_replicas() {
     three.assert_fails(&["cluster", "voters", "2"], "", "invalid_request");
 
     three.run(&["topic", "alter", "t", "--replication", "2"]);
-    let removed = three.text(&["cluster", "remove", "2"]);
+
+    // A move that takes two seconds also prints its progress.
+    let printed = three.text(&["cluster", "remove", "2"]);
+    let removed: String = printed
+        .split_inclusive('\n')
+        .filter(|line| !line.contains("partitions are moved"))
+        .collect();
     assert_wording("remove", &masked(&removed, r"\(.*\)"));
 
     let ended = three.wait_for_exit(2);
@@ -948,6 +954,20 @@ fn replace_warns_of_an_only_copy_even_if_other_replicas_are_awaited() {
         let nodes = three.run(&["cluster", "nodes"]).1.to_string();
         format!("voters: {}", nodes.matches(r#""voter":true"#).count())
     });
+
+    // `cluster nodes` lists the intended voters. The metadata group needs broker 1 until the change is committed.
+    eventually("the new voters to be committed", || {
+        let (_, health) = three.run(&["cluster", "health"]);
+        let is_pending = |problem: &Value| {
+            problem["code"] == "voters_changing" || problem["code"] == "unreachable"
+        };
+
+        match health["problem_details"].as_array() {
+            Some(problems) if !problems.iter().any(is_pending) => Ok(()),
+            _ => Err(health.to_string()),
+        }
+    });
+
     three.kill(1);
     until_wording("replace of an only copy is not confirmed", || {
         three.until_fails(

@@ -387,8 +387,9 @@ fn former_leader_without_a_majority_is_not_reported_as_leader() {
     }
 }
 
-/// Returns the id of the broker at `address`, and the leader that it reports for `t/0`.
-fn leader_reported_by(address: &str) -> (u32, Option<u32>) {
+/// Returns the id of the broker at `address`, and the leader that it reports for `t/0`. Returns `None` if a
+/// restarted broker does not know the topic yet.
+fn leader_reported_by(address: &str) -> Option<(u32, Option<u32>)> {
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     runtime.block_on(async {
         let client = Client::connect([address], ClientConfig::default())
@@ -400,10 +401,8 @@ fn leader_reported_by(address: &str) -> (u32, Option<u32>) {
             .await
             .expect("it answers");
 
-        (
-            told.answering_node,
-            told.topics[0].partitions[0].leader_node,
-        )
+        let partition = told.topics.first()?.partitions.first()?;
+        Some((told.answering_node, partition.leader_node))
     })
 }
 

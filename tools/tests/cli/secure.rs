@@ -573,7 +573,7 @@ fn permissions_survive_join_recovery_and_restore_which_are_audited() {
     cluster.until_audited("remove-broker", "broker:4");
 
     for node in [2, 1] {
-        cluster.run(&format!("partition transfer t/0 --to {node} {ADMIN}"));
+        cluster.until(&format!("partition transfer t/0 --to {node}"), "is led by");
     }
     cluster.until_audited("transfer-leadership", "partition:t/0");
     assert_eq!(

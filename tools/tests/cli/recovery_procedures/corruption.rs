@@ -107,8 +107,10 @@ pub fn majority_without_state(page: &Procedure) {
 
     // Every message that the operator meets leads to this procedure.
     let title = "Rebuilding a cluster from its data directories";
-    brokers.fails("partition recover --all --dry-run", title);
     assert!(brokers.ok("cluster recover --dry-run").contains(title));
+
+    // This command could succeed while broker 4 still knows a controller. The previous one waits until it knows none.
+    brokers.fails("partition recover --all --dry-run", title);
     brokers.stop(&[4]);
     assert!(brokers.fail_to_start(&[1, 2]).contains(title));
 

@@ -3,6 +3,7 @@
 use crate::common::three::ThreeBrokers;
 use crate::tables::{LONG_TTL, in_time, next_put, queue_of, start};
 use raftline_client::*;
+use raftline_wait::eventually_async;
 use std::time::Duration;
 
 #[tokio::test]
@@ -34,7 +35,10 @@ async fn watches_and_locks_survive_a_killed_leader() {
     for round in 0..20 {
         if round == 10 {
             assert_eq!(next_put(&mut watch).await.value, "1");
-            three.kill(table.status().await.unwrap().leader.unwrap().get() as usize);
+
+            let find_leader = async || table.status().await.unwrap().leader;
+            let leader = eventually_async("a leader", find_leader).await;
+            three.kill(leader.get() as usize);
         }
 
         match table.increment("count", 1).await {

@@ -230,7 +230,12 @@ fn regions_split_by_size_and_clients_are_redirected_to_their_leaders() {
 
     let split = three.text(&words("table split redis --at 100"));
     assert_wording("split", &masked(split.trim_end(), "[0-9]+$"));
-    assert_eq!(three.run(&words("table describe redis")).1["keys"], 700);
+
+    // The count is unknown while a region has no leader, and the new region must first elect one.
+    let keys = eventually("every region to report its keys", || {
+        three.run(&words("table describe redis")).1["keys"].as_u64()
+    });
+    assert_eq!(keys, 700);
 
     eventually_contains("one owner", || {
         let replies = [1, 2, 3].map(|node| exchange(&three.data_dir(node), "SET a 1\n"));

@@ -1,13 +1,13 @@
 //! Work that an application cannot split, and that a Redis table therefore accepts.
 
 use super::redis::exchange;
-use super::redis_workers::{Connection, cluster};
+use super::redis_workers::{Connection, steady_cluster};
 use crate::common::eventually_contains;
 use raftline_proto::resp::request::encode_command;
 
 #[test]
 fn large_removals_in_a_transaction_and_a_script_survive_a_failover() {
-    let (mut three, [leader, follower, _]) = cluster();
+    let (mut three, [leader, follower, _]) = steady_cluster();
     let directory = three.data_dir(follower);
     let ask = |lines: &str| exchange(&directory, lines);
 
@@ -39,7 +39,7 @@ fn large_removals_in_a_transaction_and_a_script_survive_a_failover() {
 
 #[test]
 fn a_large_value_is_stored_and_published_in_one_transaction() {
-    let (three, [_, second, third]) = cluster();
+    let (three, [_, second, third]) = steady_cluster();
     let mut subscriber = Connection::open(&three.data_dir(third), "SUBSCRIBE result");
     assert_eq!(subscriber.reply(), "subscribe result 1");
 

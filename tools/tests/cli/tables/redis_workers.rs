@@ -93,7 +93,8 @@ fn cluster_with(flags: &[&str]) -> (ThreeBrokers, [usize; 3]) {
 
 #[test]
 fn waiters_on_different_brokers_are_served_in_order_and_a_departed_one_gets_nothing() {
-    let (three, [leader, second, third]) = cluster();
+    // An election may change the order of the waiters.
+    let (three, [leader, second, third]) = steady_cluster();
     let [departed, mut first, mut last] = [third, second, leader].map(|node| {
         let connection = Connection::open(&three.data_dir(node), "BLPOP other jobs 0\nPING");
         until_blocked(&three.data_dir(node), 1);
