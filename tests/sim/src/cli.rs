@@ -57,6 +57,9 @@ pub struct SimArgs {
     /// Continue after the first failing seed.
     #[arg(long)]
     all: bool,
+    /// Fail only if a property is violated, and not if the seeds do too little or miss a coverage mark.
+    #[arg(long)]
+    violations_only: bool,
     /// Number of lines to print from the end of the trace.
     #[arg(long, default_value_t = 400)]
     lines: usize,
@@ -172,9 +175,11 @@ fn run_campaign(workload: Workload, sim: &SimArgs) -> ExitCode {
     // A filtered set of seeds need not reach every mark.
     let is_filtered =
         sim.with.is_some() || sim.moving || sim.transactions || sim.redis || sim.shares;
+    let needs_coverage = !is_filtered && !sim.violations_only;
+
     match summary
         .failure_reason()
-        .filter(|_| !is_filtered || !summary.bad.is_empty())
+        .filter(|_| needs_coverage || !summary.bad.is_empty())
     {
         Some(complaint) => {
             println!("RED: {complaint}");

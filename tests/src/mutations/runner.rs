@@ -236,7 +236,8 @@ impl MutatedTree {
     /// Runs the simulator. Returns the first failing seed and its violation, or `None` if the mutant survived.
     fn simulate(&self, fault: &Mutant) -> Result<Option<String>> {
         let mut sim = Command::new(self.target.join("debug/raftline-sim"));
-        sim.args(["--seeds", &fault.seeds.to_string()])
+        // Any mutant changes the runs, so a missed coverage mark does not show that the simulator has caught it.
+        sim.args(["--violations-only", "--seeds", &fault.seeds.to_string()])
             .env(SWITCH, &fault.name)
             .env("RUST_BACKTRACE", "0");
 

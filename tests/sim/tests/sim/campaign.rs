@@ -1,6 +1,7 @@
 //! Runs the simulator on a small number of seeds, and checks that it is deterministic.
 
 use std::num::NonZero;
+use std::process::Command;
 
 use raftline_sim::campaign::{self, OnBad, Summary};
 use raftline_sim::marks::Mark;
@@ -87,6 +88,19 @@ fn search_for_missing_marks(summary: &mut Summary, candidates: impl Iterator<Ite
         println!("trying seed {seed} for {missing:?}");
         summary.add(&campaign::run_catching_panics(plan));
     }
+}
+
+#[test]
+fn violations_only_ignores_missed_coverage_marks() {
+    let one_seed_passes = |options: &[&str]| {
+        let mut sim = Command::new(env!("CARGO_BIN_EXE_raftline-sim"));
+        sim.args(["--seeds", "1"]).args(options);
+
+        sim.status().unwrap().success()
+    };
+
+    assert!(!one_seed_passes(&[]));
+    assert!(one_seed_passes(&["--violations-only"]));
 }
 
 #[test]
