@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use raftline_executor::payload::Payload;
-use raftline_proto::ids::{EntryId, GroupId, Index, Membership, NodeId, Term};
+use raftline_proto::ids::{EntryId, EntryRange, GroupId, Index, Membership, NodeId, Term};
 use raftline_proto::transactions::BatchRole;
 use raftline_raft::types::Role;
 use raftline_shard::types::{Effect, Event, RepairOrder, ReplicaDescription};
@@ -163,12 +163,7 @@ impl World {
                 Effect::Repair {
                     group,
                     order: RepairOrder::Install { range, .. },
-                } => {
-                    let view = self.views.remove(&(life.node, *group));
-                    if view.is_some_and(|view| view.last().index > range.previous.index) {
-                        self.mark(Mark::ShippedOverLog);
-                    }
-                }
+                } => self.report_install(life, *group, *range),
                 Effect::Repair {
                     group,
                     order: RepairOrder::Discard,
@@ -194,6 +189,31 @@ impl World {
                 }
                 _ => {}
             }
+        }
+    }
+
+    /// Reports that the leader's segment files with the entries in `range` replace a replica's log.
+    fn report_install(&mut self, life: Life, group: GroupId, range: EntryRange) {
+        let Some(view) = self.views.remove(&(life.node, group)) else {
+            return;
+        };
+
+        if view.last().index > range.previous.index {
+            self.mark(Mark::ShippedOverLog);
+        }
+
+        // The log may get shorter only if it conflicts with the files. After a matching entry, acknowledged entries
+        // must stay.
+        let conflicts = view
+            .get(range.last.index)
+            .is_some_and(|entry| entry.id() != range.last);
+        if conflicts {
+            self.judge.fact(&Fact::Truncated {
+                life,
+                group,
+                from: range.last.index,
+                commit: view.commit,
+            });
         }
     }
 

@@ -36,8 +36,10 @@ fn a_link_copies_exactly_and_completes_its_cutover() {
 #[test]
 fn a_faulty_bucket_loses_and_leaks_no_object() {
     // Seed 12 tests `retention.bytes` across both tiers, and seed 111 an open transaction whose records are deleted
-    // before their upload.
-    must_pass(Workload::Bucket, &[0, 1, 7, 12, 111], &[4, 28, 36]);
+    // before their upload. In seed 6000160, a leader's files replace a longer log that conflicts with them.
+    let seeds = [0, 1, 7, 12, 111, 6_000_160];
+
+    must_pass(Workload::Bucket, &seeds, &[4, 28, 36]);
 }
 
 #[test]
