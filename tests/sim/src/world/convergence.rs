@@ -13,6 +13,7 @@ use raftline_proto::transactions::Isolation;
 use raftline_raft::limits::TORN_WAIT;
 use raftline_raft::types::Role;
 use raftline_storage::Disk;
+use raftline_tiering::limits::BASE_HOLD;
 
 use super::log_view::View;
 use super::{Step, World};
@@ -449,6 +450,9 @@ impl World {
         }
 
         if self.plan.upkeep.bucket.is_some() {
+            // An abandoned upload of a base delays compaction until its hold expires.
+            self.advance(BASE_HOLD);
+
             // Wait for local retention, and for the base that follows the last compaction.
             self.advance(Duration::from_secs(2));
         }
