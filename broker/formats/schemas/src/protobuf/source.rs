@@ -113,10 +113,10 @@ impl SourceFile {
     }
 }
 
-/// Decodes the text if it is a descriptor in base64. No `.proto` file is valid base64, because each has white space or
-/// punctuation.
+/// Decodes the text if it is a descriptor in base64. No `.proto` file that declares anything is valid base64, because
+/// each has white space or punctuation.
 pub(super) fn decode_base64(text: &str) -> Option<Vec<u8>> {
-    let text = text.trim();
+    let text = without_byte_order_mark(text).trim();
     if text.is_empty() {
         None
     } else {

@@ -202,6 +202,20 @@ fn a_byte_order_mark_and_line_comments_are_ignored() {
 }
 
 #[test]
+fn a_byte_order_mark_does_not_hide_base64() {
+    // The descriptor of `message M {}`.
+    let descriptor = "IgMKAU0=";
+    assert_eq!(
+        stored_text(Language::Protobuf, &format!("\u{feff}{descriptor}")),
+        stored_text(Language::Protobuf, descriptor)
+    );
+
+    // This comment is also valid base64. It would be stored without its mark, and could then not be parsed again.
+    assert!(parse(Language::Protobuf, "//ab", &[]).is_err());
+    assert!(parse(Language::Protobuf, "\u{feff}//ab", &[]).is_err());
+}
+
+#[test]
 fn avro_that_is_sent_as_json_schema_is_recognised() {
     let error = parse(
         Language::Json,
