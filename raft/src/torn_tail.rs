@@ -63,6 +63,13 @@ impl TornTailWait {
 }
 
 impl Raft {
+    /// Returns whether this replica started with [`Recovered::torn`](crate::types::Recovered::torn) and has not caught
+    /// up with a leader yet. If it restarts before that, the caller must set the flag again.
+    #[must_use]
+    pub const fn may_lack_entries(&self) -> bool {
+        self.torn_wait.is_some()
+    }
+
     /// Records that a peer's node came up.
     pub(crate) fn note_peer_up(&mut self, node: NodeId) {
         if let Some(wait) = &mut self.torn_wait {

@@ -517,7 +517,8 @@ pub struct Recovered {
     /// The last entry, or `start.previous` if the log is empty. The whole log is durable.
     pub last: EntryId,
     /// Whether invalid data followed the last entry. This is usually an incomplete write, but may be entries that
-    /// became corrupt right after they were acknowledged.
+    /// became corrupt right after they were acknowledged. It must also be set if the replica stopped while
+    /// [`Raft::may_lack_entries`](crate::Raft::may_lack_entries) was true.
     pub torn: bool,
     /// An index known to be committed, at most `last`; zero if unknown.
     pub commit_hint: Index,

@@ -23,7 +23,7 @@ pub(crate) use appends::{Appends, PendingAppends};
 pub use jobs::{JournalJob, JournalJobDone, JournalWrite};
 pub use layout::Redo;
 pub use overlay::{Overlay, OverlayFile};
-pub use replay::{Replayed, mark_torn, replay, replay_and_keep, sync_logs, write_back};
+pub use replay::{Replayed, replay, replay_and_keep, sync_logs, write_back};
 
 use crate::allocate::AllocationMode;
 use crate::disk::Disk;

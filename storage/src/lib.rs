@@ -53,6 +53,7 @@ mod summary_drafts;
 pub mod sync;
 mod tail;
 mod time_search;
+pub mod torn_marker;
 mod trim;
 mod truncate;
 mod write;

@@ -134,11 +134,30 @@ impl<D: Disk> Log<D> {
         options: LogOptions,
         floor: Position,
     ) -> Result<Self, OpenError> {
+        Self::open_with(disk, dir, group, options, floor, || Ok(()))
+    }
+
+    /// Like [`Log::open`], but calls `on_torn_tail` if invalid data follows the last entry, before any of it is removed.
+    ///
+    /// # Errors
+    /// As [`Log::open`], and the error of `on_torn_tail`.
+    pub fn open_with(
+        disk: D,
+        dir: &Path,
+        group: GroupId,
+        options: LogOptions,
+        floor: Position,
+        on_torn_tail: impl FnOnce() -> Result<(), OpenError>,
+    ) -> Result<Self, OpenError> {
         let footers = Footers {
             below: floor,
             except: None,
         };
         let (mut log, dead, names) = Self::scan(disk, dir, group, options, floor, footers)?;
+        if log.recovery.torn {
+            on_torn_tail()?;
+        }
+
         log.resync_above_floor(floor)
             .map_err(|source| OpenError::Io {
                 file: dir.to_path_buf(),

@@ -8,6 +8,7 @@ use super::path;
 use crate::allocate::whole_pages;
 use crate::disk::{Disk, DiskFile};
 use crate::files::{log_dir, logs_dir};
+use crate::torn_marker;
 use raftline_proto::ids::{GroupId, Incarnation};
 use std::collections::BTreeMap;
 use std::io::{self, IoSlice};
@@ -25,9 +26,6 @@ pub(super) const FILES_PER_THREAD_MIN: usize = 128;
 /// The divisor that limits the records in memory during replay to a fraction of the journal's size.
 const PASS_DIVISOR: u64 = 4;
 
-/// The name of the file that marks the shard's logs as possibly having lost their last entries. See [`mark_torn`].
-const TORN: &str = "torn";
-
 /// The findings of copying the write-ahead journal's records into their segments at startup.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Replayed {
@@ -37,7 +35,8 @@ pub struct Replayed {
     /// needed.
     pub was_damaged: bool,
     /// Whether any of the shard's logs may have lost acknowledged entries undetectably, after its recorded fsynced
-    /// position. Every log is then treated as if its last write had been incomplete.
+    /// position. Every log is then treated as if its last write had been incomplete. Every replay reports this
+    /// until [`torn_marker::remove`] is called.
     pub is_torn: bool,
     /// The Raft groups that have journal records but no log directory. Either the group was deleted, or its directory
     /// is missing. A directory that is put back later may lack the entries in these records.
@@ -72,17 +71,6 @@ pub fn replay_and_keep<D: Disk>(
     write_journal_back(disk, data_dir, dir, owner).map(|(replayed, _)| replayed)
 }
 
-/// Durably marks the shard directory `dir`, so that its next journal replay reports [`Replayed::is_torn`]. This is
-/// needed when the shard count changes, if the shard takes over logs whose old journal may have lost their last
-/// entries.
-///
-/// # Errors
-/// Any I/O error.
-pub fn mark_torn(disk: &impl Disk, dir: &Path) -> io::Result<()> {
-    disk.create(&dir.join(TORN))?.sync_data()?;
-    disk.sync_dir(dir)
-}
-
 /// A journal's file, with its headers unless it is corrupt.
 type FoundJournal<D> = (Arc<<D as Disk>::File>, Option<[HalfHeader; 2]>);
 
@@ -96,7 +84,7 @@ fn write_journal_back<D: Disk>(
     owner: Incarnation,
 ) -> io::Result<(Replayed, Option<FoundJournal<D>>)> {
     drop(disk.remove(&temporary_path(dir)));
-    let is_marked = none_if_lost(disk.open(&dir.join(TORN)))?.is_some();
+    let is_marked = none_if_lost(disk.open(&torn_marker::path(dir)))?.is_some();
     let file = match disk.open(&path(dir)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             return Ok((
@@ -193,8 +181,8 @@ pub(super) fn replay_and_renew<D: Disk>(
 ) -> io::Result<(Replayed, Option<Renewed<D>>)> {
     let (replayed, journal) = write_journal_back(disk, data_dir, dir, owner)?;
     if replayed.is_torn {
-        // If the marker survives or reappears, it only makes one more startup cautious.
-        drop(disk.remove(&dir.join(TORN)));
+        // Emptying the journal erases the evidence.
+        torn_marker::create_unless_full(disk, dir)?;
     }
 
     let Some((file, headers)) = journal else {

@@ -536,6 +536,32 @@ fn restored_shard_copy_without_its_state_file_is_not_readmitted() {
 }
 
 #[test]
+fn torn_marker_is_removed_once_the_idle_replicas_have_caught_up() {
+    let mut cluster = ThreeBrokers::start(3);
+    cluster.write("t", "1\n");
+
+    let markers = [1, 2, 3].map(|node| cluster.data_dir(node).join("shard-0/torn"));
+    for (node, marker) in (1..).zip(&markers) {
+        cluster.kill(node);
+        std::fs::write(marker, "").expect("written");
+    }
+
+    // One broker is no majority, so its replicas cannot catch up.
+    cluster.start_one(1, &[]);
+    eventually_contains("journal replayed", || cluster.log(1));
+    cluster.kill(1);
+    assert!(markers[0].exists());
+
+    for node in 1..=3 {
+        cluster.start_one(node, &[]);
+    }
+    eventually_contains("[false, false, false]", || {
+        format!("{:?}", markers.each_ref().map(|marker| marker.exists()))
+    });
+    assert_eq!(cluster.numbers(), [1]);
+}
+
+#[test]
 fn files_deleted_under_a_running_broker_are_detected_and_rebuilt() {
     let mut three = ThreeBrokers::start(2);
     three.write("t", "1\n2\n3\n4\n");

@@ -132,7 +132,8 @@ impl<D: Disk> Executor<D> {
     pub(crate) fn delete(&mut self, group: GroupId, followed: Index) {
         self.state.remove(group, followed);
         self.vote_recovery.groups.remove(&group);
-        self.openings.forget_faults(group);
+        self.openings.forget_failure(group);
+        self.torn_tails.remove(group);
 
         if let Some(departure) = self.deletions.unfinished.get_mut(&group) {
             // The next replica is deleted before it was ever opened.

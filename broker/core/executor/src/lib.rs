@@ -60,6 +60,7 @@ mod sync_round;
 #[cfg(test)]
 mod tests;
 mod time_scans;
+mod torn_tails;
 pub mod trash;
 mod vote_recovery;
 
@@ -88,6 +89,7 @@ use shortages::Shortages;
 use space_wait::SpaceWait;
 pub use sync_round::SyncRound;
 use sync_round::SyncRounds;
+use torn_tails::TornTails;
 use trash::Garbage;
 use vote_recovery::VoteRecovery;
 
@@ -116,6 +118,7 @@ pub struct Executor<D: Disk> {
 
     // Replicas that are not open.
     openings: Openings,
+    torn_tails: TornTails,
     vote_recovery: VoteRecovery,
     repairs: Repairs<D>,
     deletions: Deletions,
@@ -143,7 +146,8 @@ impl<D: Disk> Executor<D> {
         let state = StateFile::open(disk.clone(), &dir, shard)?;
         let (journal, replayed) = journal::open_journal(&disk, data_dir, shard, incarnation)?;
         let shortages = Shortages::new(&disk, dir.join("state"));
-        let openings = Openings::new(torn_logs(replayed, &state));
+        let is_marked = replayed.is_torn;
+        let torn_tails = TornTails::new(dir, torn_logs(replayed, &state), is_marked);
         let groups_dir = logs_dir(data_dir);
         let garbage =
             Garbage::find(&disk, &groups_dir, shard).map_err(|source| StateError::Io {
@@ -164,7 +168,8 @@ impl<D: Disk> Executor<D> {
             shortages,
             pending_fetches: PendingFetches::default(),
             background_reads: BackgroundReads::default(),
-            openings,
+            openings: Openings::default(),
+            torn_tails,
             repairs: Repairs::new(),
             deletions: Deletions::default(),
             file_queue: FileQueue::new(),
@@ -250,6 +255,10 @@ impl<D: Disk> Executor<D> {
         self.retry_after_shortage(now.monotonic, outside, answers);
         self.replay_some(now.monotonic, outside, answers);
         self.begin_compaction(outside, answers);
+
+        if self.openings.is_idle() {
+            self.torn_tails.unmark_if_empty(&self.disk);
+        }
 
         if std::mem::take(&mut self.rounds.has_ended) || self.rounds.is_idle() {
             self.start_file_work(outside, answers);
@@ -473,6 +482,7 @@ impl<D: Disk> Executor<D> {
                 self.file_queue.check_footers(group);
                 self.rounds.note_lazy();
             }
+            Effect::CaughtUp { group } => self.torn_tails.remove(group),
             Effect::Append { entry, payload } => self.logs.append(&entry, payload),
             Effect::Accept {
                 group,

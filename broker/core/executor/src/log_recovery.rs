@@ -13,7 +13,7 @@ use raftline_raft::types::LogStart;
 use raftline_shard::types::{Event, FailureCause, LogConfig, OpenedGroup, RepairOutcome};
 use raftline_storage::{
     CORRUPTION_ADVICE, Disk, Log, LogOptions, OpenError, ReadError, is_bad_sector,
-    is_out_of_descriptors, quarantine_strays, repair_with_snapshot,
+    is_out_of_descriptors, quarantine_strays, repair_with_snapshot, torn_marker,
 };
 
 use super::{Environment, Executor, Names, log_options};
@@ -23,9 +23,6 @@ use crate::payload::Payload;
 /// The logs that are being opened, and the ones that wait for another attempt.
 #[derive(Default)]
 pub(crate) struct Openings {
-    /// The logs that may have lost their last entries, because the shared write-ahead journal ended in an incomplete
-    /// write. When such a log is opened, it is treated as if its own last write had been incomplete.
-    torn: BTreeSet<GroupId>,
     /// The Raft groups whose log is being opened by a background job or waits for another attempt, each with its latest
     /// log configuration.
     being_opened: GroupMap<LogConfig>,
@@ -42,11 +39,9 @@ pub(crate) struct Openings {
 }
 
 impl Openings {
-    pub(crate) fn new(torn: BTreeSet<GroupId>) -> Self {
-        Self {
-            torn,
-            ..Self::default()
-        }
+    /// Returns true if no job is opening a log, and none waits for another attempt.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.being_opened.is_empty()
     }
 
     pub(crate) fn waiting(&self) -> usize {
@@ -64,9 +59,8 @@ impl Openings {
         }
     }
 
-    /// Forgets that a deleted group's log had an incomplete last write or failed to open.
-    pub(crate) fn forget_faults(&mut self, group: GroupId) {
-        self.torn.remove(&group);
+    /// Forgets that a deleted group's log failed to open.
+    pub(crate) fn forget_failure(&mut self, group: GroupId) {
         self.unopened.remove(&group);
     }
 
@@ -113,6 +107,7 @@ impl<D: Disk> Executor<D> {
             options: log_options(config),
             floor: self.state.get(group).floor,
             committed: self.state.get(group).commit_hint,
+            unmarked_dir: self.torn_tails.unmarked_dir(),
         };
 
         if let Some(job) = outside.open_log(job) {
@@ -128,7 +123,12 @@ impl<D: Disk> Executor<D> {
         outside: &mut impl Environment<D>,
         answers: &mut Vec<Event<Payload>>,
     ) {
-        let OpenedLog { group, dir, result } = opened;
+        let OpenedLog {
+            group,
+            dir,
+            is_torn,
+            result,
+        } = opened;
         if self.deletions.absorb_open(group) {
             return;
         }
@@ -136,12 +136,12 @@ impl<D: Disk> Executor<D> {
             return;
         };
 
+        if is_torn {
+            self.torn_tails.insert(group);
+        }
+
         if !matches!(result, Err(OpenError::Io { .. })) && self.openings.unopened.remove(&group) {
-            // The shard has closed the replica, and will open the log again for a new one. Remember a torn tail,
-            // because only this attempt saw it.
-            self.openings
-                .torn
-                .extend(result.is_ok_and(|log| log.recovery().torn).then_some(group));
+            // The shard has closed the replica, and will open the log again for a new one.
             outside.group_reopened(group);
 
             return answers.push(Event::Repaired {
@@ -280,7 +280,7 @@ impl<D: Disk> Executor<D> {
         {
             // The group may have been deleted or closed while it was being opened.
             let state = self.state.get(group);
-            let is_torn = self.openings.torn.contains(&group);
+            let is_torn = self.torn_tails.contains(group);
             let Some(open) = self.logs.touch(group) else {
                 continue;
             };
@@ -348,11 +348,10 @@ impl<D: Disk> Executor<D> {
                         start: LogStart { previous, offset },
                         start_membership,
                         last,
-                        torn: open.log.recovery().torn || is_torn,
+                        torn: is_torn,
                         term_starts: open.log.term_starts(),
                     };
 
-                    self.openings.torn.remove(&group);
                     answers.push(Event::Opened {
                         group,
                         recovered: Box::new(recovered),
@@ -427,6 +426,8 @@ pub struct OpenJob<D: Disk> {
     options: LogOptions,
     floor: Position,
     committed: Index,
+    /// The shard's directory, if a torn tail still has to be recorded there.
+    unmarked_dir: Option<PathBuf>,
 }
 
 impl<D: Disk> OpenJob<D> {
@@ -441,8 +442,25 @@ impl<D: Disk> OpenJob<D> {
             options,
             floor,
             committed,
+            unmarked_dir,
         } = self;
-        let open = || Log::open(disk.clone(), &dir, group, options, floor);
+
+        let mut is_torn = false;
+        let mut on_torn_tail = || {
+            if let Some(shard_dir) = &unmarked_dir {
+                torn_marker::create_unless_full(&disk, shard_dir).map_err(|source| {
+                    OpenError::Io {
+                        file: shard_dir.clone(),
+                        source,
+                    }
+                })?;
+            }
+
+            is_torn = true;
+            Ok(())
+        };
+        let mut open =
+            || Log::open_with(disk.clone(), &dir, group, options, floor, &mut on_torn_tail);
 
         let mut result = open();
         if result.as_ref().is_err_and(may_be_stray_file)
@@ -484,7 +502,12 @@ impl<D: Disk> OpenJob<D> {
         if let Ok(log) = &mut result {
             log.prepare();
         }
-        OpenedLog { group, dir, result }
+        OpenedLog {
+            group,
+            dir,
+            is_torn,
+            result,
+        }
     }
 }
 
@@ -496,6 +519,8 @@ const MENDED_MAX: usize = 4;
 pub struct OpenedLog<D: Disk> {
     group: GroupId,
     dir: PathBuf,
+    /// Whether the job found a torn tail, even if it failed afterwards.
+    is_torn: bool,
     result: Result<Log<D>, OpenError>,
 }
 

@@ -10,7 +10,9 @@ use super::readmission::RECORDED_STEP;
 use super::shard_dirs::{self, ShardDirsError, is_on, shard_dir, staged_dir, torn_logs};
 use raftline_identity::CopyPolicy;
 use raftline_proto::ids::Incarnation;
-use raftline_storage::{Disk, GROUPS_UNKNOWN, StateError, StateFile, StateReplacement, journal};
+use raftline_storage::{
+    Disk, GROUPS_UNKNOWN, StateError, StateFile, StateReplacement, journal, torn_marker,
+};
 use std::io;
 use std::path::Path;
 
@@ -174,7 +176,7 @@ impl<D: Disk> Resharding<'_, D> {
             StateFile::replace(self.disk.clone(), &dir, shard, replacement)?;
 
             if *is_torn {
-                journal::mark_torn(self.disk, &dir)
+                torn_marker::create(self.disk, &dir)
                     .map_err(|source| StateError::Io { file: dir, source })?;
             }
             Ok(generation + 1)

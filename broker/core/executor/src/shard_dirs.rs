@@ -260,7 +260,8 @@ fn list<D: Disk>(disk: &D, folder: &Path) -> io::Result<Vec<String>> {
     }
 }
 
-/// Returns the logs that may have lost their last entries because the shared journal ended in an incomplete write.
+/// Returns the logs that may have lost their last entries because the shared journal ended in an incomplete write,
+/// or because the shard's last process stopped before it had made up for such a loss.
 pub(crate) fn torn_logs<D: Disk>(replayed: Replayed, state: &StateFile<D>) -> BTreeSet<GroupId> {
     let Replayed {
         is_torn,

@@ -29,6 +29,7 @@ mod reads;
 mod resharding;
 mod space_wait;
 mod state_file;
+mod torn_tails;
 mod world;
 
 use world::{GROUP, Machine, PEER};

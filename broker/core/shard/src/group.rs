@@ -67,6 +67,8 @@ pub(crate) struct Group {
     pub has_outdated_rival: bool,
     /// The commit index last saved to disk, so that a restart knows which entries were committed.
     pub saved_commit: Index,
+    /// Whether the log was opened with a torn tail, and [`Effect::CaughtUp`] is still due.
+    is_torn: bool,
     /// Whether the shard's timer for saving commit indexes includes this group.
     pub is_commit_save_due: bool,
     /// Whether the shard's timer for in-sync checks includes this group.
@@ -235,6 +237,7 @@ impl Group {
             armed: None,
             has_outdated_rival: false,
             saved_commit: Index::ZERO,
+            is_torn: false,
             is_commit_save_due: false,
             is_in_sync_check_due: false,
             is_dirty: false,
@@ -374,6 +377,7 @@ impl Group {
         turn: &mut Turn<'_, P>,
     ) {
         self.saved_commit = through;
+        self.is_torn = found.torn;
         let recovered = Recovered {
             hard_state: found.hard_state,
             left: self.rejoin_term,

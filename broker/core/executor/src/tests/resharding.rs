@@ -285,8 +285,8 @@ fn torn_journal_marks_its_logs_as_torn_on_their_new_shards() {
                 "step {seed}, then {next}"
             );
             assert!(
-                !opened().torn,
-                "the mark lasts for one process, as without resharding"
+                opened().torn,
+                "the mark outlasts a restart, as without resharding"
             );
         }
     }

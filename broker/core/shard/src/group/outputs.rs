@@ -124,8 +124,14 @@ impl Group {
 
     /// Makes Raft send the messages that accumulated while the current batch of events was handled.
     pub fn flush<P>(&mut self, turn: &mut Turn<'_, P>) {
-        if let Stage::Open(raft) = &mut self.stage {
-            raft.flush(turn.now.monotonic, turn.outputs);
+        let Stage::Open(raft) = &mut self.stage else {
+            return;
+        };
+        raft.flush(turn.now.monotonic, turn.outputs);
+
+        if self.is_torn && !raft.may_lack_entries() {
+            self.is_torn = false;
+            turn.effects.push(Effect::CaughtUp { group: self.id });
         }
     }
 

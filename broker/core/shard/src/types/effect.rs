@@ -60,6 +60,8 @@ pub enum Effect<P> {
         /// The last committed entry.
         commit: Index,
     },
+    /// Forget that the group's log had a torn tail, because the replica has caught up. There is no answer.
+    CaughtUp { group: GroupId },
     /// Append one entry as the leader. For a record batch, the executor writes the base offset and leader epoch into
     /// the payload. Other entries are encoded from their body. The executor answers [`Event::LogDurable`] after the
     /// fsync, or [`Event::AppendFailed`].

@@ -440,6 +440,7 @@ impl Node {
                 process.dirty.insert(group);
                 process.saves.push((group, hard_state));
             }
+            Effect::CaughtUp { .. } => {}
             Effect::NoteCommit { group, commit } => {
                 self.disk.live.entry(group).or_default().commit_hint = commit;
             }
