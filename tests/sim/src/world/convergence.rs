@@ -441,7 +441,10 @@ impl World {
             // The leader also waits, up to twice, until the replicas have recorded that they hold the tombstones.
             let timings = self.plan.timings;
             let recording = timings.commit_hint_interval * 2 + timings.heartbeat_timeout;
-            self.advance(timings.retention_interval * 4 + recording * 2 + Duration::from_secs(2));
+            let cleanup = timings.retention_interval * 4 + recording * 2;
+
+            // The entry that orders the cleanup can fill a segment, whose compaction finds the last tombstones.
+            self.advance(cleanup * 2 + Duration::from_secs(2));
         }
 
         if self.plan.upkeep.counter.is_some() {
