@@ -206,7 +206,12 @@ impl World {
                 self.add_client(Client::Producer(Producer::new(habits, self.heap.now())));
             }
 
-            let may_go = erasures.is_some() || outlives || link.is_some();
+            // Compaction may leave only markers in a segment. They expire if their broker's clock was days behind.
+            let has_old_markers = cleanup == Cleanup::CompactAndDelete
+                && self.plan.has_markers()
+                && self.plan.has(Fault::ClockJump);
+
+            let may_go = erasures.is_some() || outlives || link.is_some() || has_old_markers;
             let lasting = if may_go {
                 RecordLifetime::Deletable
             } else {
