@@ -220,11 +220,20 @@ impl<'a> Input<'a> {
     }
 
     /// Skips the tagged fields at the end of a structure, if the encoding has them.
+    #[inline]
     pub fn skip_tags(&mut self) -> Result<(), WireError> {
-        match self.encoding {
-            Encoding::Fixed => Ok(()),
-            Encoding::Flexible => skip_tags(&mut self.reader).map(drop),
+        if self.encoding == Encoding::Fixed {
+            return Ok(());
         }
+
+        // Nearly every list is empty, and a request has one for each partition.
+        if self.reader.rest().first() == Some(&0) {
+            self.reader.u8()?;
+        } else {
+            skip_tags(&mut self.reader)?;
+        }
+
+        Ok(())
     }
 
     /// Checks that no bytes remain.
