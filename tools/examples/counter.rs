@@ -12,11 +12,16 @@ use raftline_raft::types::{
     Entry, Input, Message, Output, Recovered, ReplicateOutcome::Sent, Replicated,
 };
 use raftline_raft::{Config, Raft};
-use raftline_storage::{GroupState, LazyWrites, Log, LogOptions, RealDisk, StateFile, log_dir};
-use std::{io::Write, path::Path, time::Duration};
+use raftline_storage::{
+    GroupState, LazyWrites, Log, LogOptions, OpenError, RealDisk, StateFile, log_dir,
+};
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 fn main() -> Result<()> {
-    run(tempfile::tempdir()?.path(), &mut std::io::stdout())
+    run(tempfile::tempdir()?.path(), &mut io::stdout())
 }
 
 fn run(root: &Path, out: &mut impl Write) -> Result<()> {
@@ -91,6 +96,8 @@ struct Replica {
     raft: Raft,
     log: Log<RealDisk>,
     state: StateFile<RealDisk>,
+    /// The empty file that exists from the discovery of a torn tail until the replica has caught up.
+    torn_marker: Option<PathBuf>,
     /// A simulated clock. A real program reads a monotonic clock and waits for `Raft::deadline`.
     now: Monotonic,
     outbox: Vec<(NodeId, Message, Bytes)>,
@@ -107,10 +114,21 @@ impl Replica {
         let GroupState {
             hard_state, floor, ..
         } = state.get(GROUP);
-        let log = Log::open(disk, &log_dir(&dir, GROUP), GROUP, LOG_OPTIONS, floor)?;
+
+        // Recovery erases a torn tail, so the marker must be durable first.
+        let marker = dir.join("torn");
+        let on_torn_tail = || {
+            create_durably(&marker, &dir).map_err(|source| OpenError::Io {
+                file: marker.clone(),
+                source,
+            })
+        };
+        let log_dir = log_dir(&dir, GROUP);
+        let log = Log::open_with(disk, &log_dir, GROUP, LOG_OPTIONS, floor, on_torn_tail)?;
+
         let term_starts = log.term_starts();
         let last = log.last();
-        let torn = log.recovery().torn;
+        let torn = marker.try_exists()?;
         let entries =
             raft_entries(&read(&log, Index(1), last.index.next(), u64::MAX)?.0)?.into_iter();
         let memberships = entries
@@ -134,6 +152,7 @@ impl Replica {
             raft,
             log,
             state,
+            torn_marker: torn.then_some(marker),
             now,
             outbox: vec![],
             applied: Index(0),
@@ -191,6 +210,10 @@ impl Replica {
         self.step(Input::HardStateDurable { hard_state }, &Bytes::new())?;
         self.now = self.now + Duration::from_millis(10);
         self.step(Input::Tick, &Bytes::new())?;
+
+        if let Some(marker) = self.torn_marker.take_if(|_| !self.raft.may_lack_entries()) {
+            fs::remove_file(marker)?;
+        }
 
         let mut outputs = Vec::new();
         self.raft.flush(self.now, &mut outputs);
@@ -301,6 +324,11 @@ impl Replica {
     }
 }
 
+fn create_durably(file: &Path, dir: &Path) -> io::Result<()> {
+    File::create(file)?.sync_all()?;
+    File::open(dir)?.sync_all()
+}
+
 /// Returns the encoded entries of `[from, up_to)` that fit in `bytes_max`, and the index after the last one.
 fn read(log: &Log<RealDisk>, from: Index, up_to: Index, bytes_max: u64) -> Result<(Bytes, Index)> {
     let read = log.read_entries(from, up_to, bytes_max)?;
@@ -345,4 +373,40 @@ fn prints_the_documented_output() {
         include_str!("../../docs/embedding.md").contains(&page),
         "{page}"
     );
+}
+
+#[test]
+fn remembers_a_torn_tail_until_the_replica_has_caught_up() {
+    let root = tempfile::tempdir().unwrap();
+    let open = |node| Replica::open(root.path(), node).unwrap();
+    let mut replicas = NODES.map(open);
+    let leader = settle(&mut replicas, "Started", &mut io::sink()).unwrap();
+    leader.increment(100).unwrap();
+    let node = leader.node;
+    drop(replicas);
+
+    // The increment was written but not fsynced. A power failure damages it.
+    let dir = log_dir(&root.path().join(format!("replica-{node}")), GROUP);
+    let segment = fs::read_dir(dir).unwrap().next().unwrap().unwrap().path();
+    let mut bytes = fs::read(&segment).unwrap();
+    *bytes.iter_mut().rfind(|byte| **byte != 0).unwrap() ^= 0xff;
+    fs::write(&segment, bytes).unwrap();
+
+    let mut first_start = open(node);
+    assert!(first_start.log.recovery().torn);
+    first_start.end_turn().unwrap();
+    drop(first_start);
+
+    let second_start = open(node);
+    assert!(!second_start.log.recovery().torn);
+    assert!(second_start.raft.may_lack_entries());
+    drop(second_start);
+
+    let mut replicas = NODES.map(open);
+    settle(&mut replicas, "Restarted", &mut io::sink()).unwrap();
+    for mut replica in replicas {
+        replica.end_turn().unwrap();
+    }
+
+    assert!(!open(node).raft.may_lack_entries());
 }
