@@ -138,7 +138,10 @@ class Application(Processes):
         refused = jobs - self.acknowledged(jobs)
         assert not refused, f"{len(refused)} of {count} jobs were refused"
 
-        self.wait_for("all jobs are done", lambda: jobs <= self.values("done"))
+        # RQ forks a process for each job, which is slow on a busy machine. Only a stall is a failure.
+        while waiting := jobs - self.values("done"):
+            self.wait_for(f"one of the last {len(waiting)} jobs is done", lambda: waiting & self.values("done"))
+
         return jobs
 
     def wait_for_workers(self) -> set[str]:
