@@ -75,7 +75,12 @@ class Program:
             assert self.process.poll() is None, self.failure()
             return condition()
 
-        return wait_for(what, checked_condition, PATIENCE_SECONDS)
+        try:
+            return wait_for(what, checked_condition, PATIENCE_SECONDS)
+        except AssertionError:
+            if self.process.poll() is None:
+                print(f"        the log of {self.name} ends with: {self.log.read_text()[-3000:]}")
+            raise
 
     def finish(self):
         """Closes standard input, waits for a successful exit, and returns standard output."""
