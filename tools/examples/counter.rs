@@ -394,7 +394,16 @@ fn remembers_a_torn_tail_until_the_replica_has_caught_up() {
 
     let mut first_start = open(node);
     assert!(first_start.log.recovery().torn);
-    first_start.end_turn().unwrap();
+
+    // An append erases the traces of the torn tail.
+    let mut id = first_start.log.last();
+    id.index = id.index.next();
+    let append = Output::Append(Entry {
+        id,
+        entry_bytes: HEADER_BYTES as u64,
+        membership: None,
+    });
+    first_start.perform(append, &Bytes::new()).unwrap();
     drop(first_start);
 
     let second_start = open(node);
