@@ -206,7 +206,16 @@ fn a_time_in_microseconds_ages_from_its_arrival_and_health_names_the_topic() {
         || cluster.text(&["cluster", "health"]),
     );
 
-    let printed = cluster.text(&["topic", "alter", "t", "-c", "retention.ms=1"]);
+    // The command spends only a small part of its timeout on counting the records.
+    let alter = [
+        "--timeout=180",
+        "topic",
+        "alter",
+        "t",
+        "-c",
+        "retention.ms=1",
+    ];
+    let printed = cluster.text(&alter);
     assert!(printed.contains("permanently delete up to 3"), "{printed}");
 
     assert_eq!(retained(&cluster, "1", 2), [3]);
