@@ -115,7 +115,7 @@ impl Replica {
             hard_state, floor, ..
         } = state.get(GROUP);
 
-        // Recovery erases a torn tail, so the marker must be durable first.
+        // Recovery and later appends erase the traces of a torn tail, so the marker must be durable first.
         let marker = dir.join("torn");
         let on_torn_tail = || {
             create_durably(&marker, &dir).map_err(|source| OpenError::Io {
