@@ -1,7 +1,8 @@
 // Lints the console's TypeScript with type information. `.ci/scripts` lints the JavaScript files.
+import { defineConfig } from "eslint/config";
 import typescript from "typescript-eslint";
 
-export default typescript.config(
+export default defineConfig(
   { ignores: ["dist", "*.js"] },
   {
     files: ["src/**/*.{ts,tsx}"],

@@ -15,7 +15,7 @@ interface ChartProps {
 }
 
 export function Chart({ title, times, series, format, isBinary }: ChartProps) {
-  const [frame, plot] = [useRef<HTMLDivElement>(null), useRef<uPlot>()];
+  const [frame, plot] = [useRef<HTMLDivElement>(null), useRef<uPlot>(null)];
   const labels = Object.keys(series);
   const show = (value?: number | null) => (value == null ? NONE : format(value));
 

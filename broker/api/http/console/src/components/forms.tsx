@@ -1,7 +1,7 @@
 // Forms, and the dialogs in which users enter and confirm actions.
 
 import type { ComponentChildren } from "preact";
-import { useEffect, useId, useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
+import { useId, useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
 import { messageOf, refreshViews } from "../api";
 import { notify, type Parent, Problem } from "./parts";
 
@@ -111,7 +111,8 @@ export function Dialog({
 /** Returns a signal that ends a dialog's work when the dialog closes. */
 export function useClosing(): AbortSignal {
   const controller = useMemo(() => new AbortController(), []);
-  useEffect(() => () => controller.abort(), []);
+  // The cleanup of `useEffect` would wait for the next paint, and the work could send another change until then.
+  useLayoutEffect(() => () => controller.abort(), []);
 
   return controller.signal;
 }

@@ -1,6 +1,6 @@
 // Small components that all pages use.
 
-import { type ComponentChildren, createContext, type JSX } from "preact";
+import { type ComponentChildren, createContext, type InputHTMLAttributes, type JSX, type TextareaHTMLAttributes } from "preact";
 import { useContext, useId } from "preact/hooks";
 import type { View } from "../api";
 import { localTime, NONE, zonedTime } from "../format";
@@ -135,11 +135,11 @@ function Field({
   );
 }
 
-export const Input = ({ label, hint, ...rest }: FieldProps & JSX.InputHTMLAttributes<HTMLInputElement>) => (
+export const Input = ({ label, hint, ...rest }: FieldProps & InputHTMLAttributes) => (
   <Field label={label} hint={hint} control={(ids) => <input autocomplete="off" spellcheck={false} {...ids} {...rest} />} />
 );
 
-export const TextArea = ({ label, hint, ...rest }: FieldProps & JSX.TextareaHTMLAttributes<HTMLTextAreaElement>) => (
+export const TextArea = ({ label, hint, ...rest }: FieldProps & TextareaHTMLAttributes) => (
   <Field label={label} hint={hint} control={(ids) => <textarea spellcheck={false} rows={3} {...ids} {...rest} />} />
 );
 
@@ -169,7 +169,7 @@ export function Select({ label, hint, name, options, initial, onChange }: Select
   return <Field label={label} hint={hint} control={control} />;
 }
 
-export const Checkbox = ({ label, ...rest }: { label: string } & JSX.InputHTMLAttributes<HTMLInputElement>) => (
+export const Checkbox = ({ label, ...rest }: { label: string } & Omit<InputHTMLAttributes, "type" | "role" | "list">) => (
   <label class="checkbox">
     <input type="checkbox" {...rest} /> {label}
   </label>

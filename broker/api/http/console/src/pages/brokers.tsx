@@ -1,6 +1,6 @@
 // The list of brokers, each broker's page, and the reassignments that drain a broker.
 
-import { useEffect, useRef, useState } from "preact/hooks";
+import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import { send, session, useView } from "../api";
 import { Action, type Closable, Dialog, Opener, type Values } from "../components/forms";
 import { Badge, Checkbox, Facts, Heading, href, Input, Note, type PageProps, Problem, Status, Tabs } from "../components/parts";
@@ -180,7 +180,7 @@ function Drain({ node, close }: Closable & { node: number }) {
   const view = useView<Listing<DrainMove> & DrainPreview>("drain", { number: node }, 5000);
   const [progress, setProgress] = useState("");
   const isOpen = useRef(true);
-  useEffect(() => () => (isOpen.current = false), []);
+  useLayoutEffect(() => () => (isOpen.current = false), []);
   async function submit(values: Values) {
     if (values("cordon"))
       await send("PUT", "broker", { number: node }, { cordoned: true, leader_priority: 0 } satisfies BrokerChange);
