@@ -10,28 +10,25 @@ import sys
 import threading
 
 from harness import checked, one_at_a_time
-from programs import go
 
 
 def build_go(sources, build, packages):
     """Builds each named package into `build`/bin. The packages in `sources` are linted first."""
     with one_at_a_time(build.name):
         (build / "bin").mkdir(parents=True, exist_ok=True)
-        command = go(build)
         # Go completes go.mod and writes go.sum, so it works on a copy.
         copy = build / "src"
         shutil.rmtree(copy, ignore_errors=True)
         shutil.copytree(sources, copy)
-        settings = {"GOFLAGS": "-mod=mod -buildvcs=false", "GOWORK": "off", "CGO_ENABLED": "0", "GOTOOLCHAIN": "auto"}
+        settings = {"GOFLAGS": "-mod=mod -buildvcs=false", "GOWORK": "off", "CGO_ENABLED": "0"}
         options = {"cwd": copy, "env": os.environ | settings}
-        root = checked("find gofmt", [command, "env", "GOROOT"], **options).strip()
-        if unformatted := checked("run gofmt", [f"{root}/bin/gofmt", "-d", "."], **options):
+        if unformatted := checked("run gofmt", ["gofmt", "-d", "."], **options):
             sys.exit(f"The Go sources are not formatted:\n{unformatted}")
         shared = ["./common"] if (sources / "common").exists() else []
         for name, package in packages.items():
-            checked(f"build {name}", [command, "build", "-o", build / "bin" / name, package], **options)
+            checked(f"build {name}", ["go", "build", "-o", build / "bin" / name, package], **options)
             if package.startswith("./"):
-                checked(f"vet {name}", [command, "vet", *shared, package], **options)
+                checked(f"vet {name}", ["go", "vet", *shared, package], **options)
 
 
 class Dialogue(contextlib.AbstractContextManager):

@@ -3,11 +3,11 @@
 
 const fs = require("node:fs");
 const readline = require("node:readline");
+const zlib = require("node:zlib");
 const { CompressionCodecs, CompressionTypes, ConfigResourceTypes, Kafka, Partitioners } = require("kafkajs");
 
 // It has gzip itself. Its plug-ins for lz4 and zstd have to be compiled, and zstd's no longer can be: these two codecs come
-// from other packages, in the way that it has for any codec.
-const zstd = require("@mongodb-js/zstd");
+// from lz4js and Node.js, in the way that it has for any codec.
 const lz4 = require("lz4js");
 const xxh32 = require("lz4js/xxh32");
 CompressionCodecs[CompressionTypes.Snappy] = require("kafkajs-snappy");
@@ -16,8 +16,8 @@ CompressionCodecs[CompressionTypes.LZ4] = () => ({
   decompress: async (buffer) => Buffer.from(lz4.decompress(buffer)),
 });
 CompressionCodecs[CompressionTypes.ZSTD] = () => ({
-  compress: (encoder) => zstd.compress(encoder.buffer),
-  decompress: (buffer) => zstd.decompress(buffer),
+  compress: async (encoder) => zlib.zstdCompressSync(encoder.buffer),
+  decompress: async (buffer) => zlib.zstdDecompressSync(buffer),
 });
 const CODECS = {
   none: CompressionTypes.None,

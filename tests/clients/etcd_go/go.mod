@@ -1,11 +1,11 @@
 module raftline/etcdclients
 
-go 1.26.0
+go 1.27
 
 require (
-	go.etcd.io/etcd/api/v3 v3.7.4
-	go.etcd.io/etcd/client/v3 v3.7.4
-	go.etcd.io/etcd/etcdctl/v3 v3.7.4
-	go.etcd.io/etcd/server/v3 v3.7.4
-	go.etcd.io/etcd/tests/v3 v3.7.4
+	go.etcd.io/etcd/api/v3 v3.7.5
+	go.etcd.io/etcd/client/v3 v3.7.5
+	go.etcd.io/etcd/etcdctl/v3 v3.7.5
+	go.etcd.io/etcd/server/v3 v3.7.5
+	go.etcd.io/etcd/tests/v3 v3.7.5
 )

@@ -1,6 +1,6 @@
 module raftline/oldclients
 
-go 1.26.0
+go 1.27
 
 // These versions are old on purpose. Sarama sets a batch's maximum timestamp only from 1.45.1 on.
 require (
