@@ -12,7 +12,6 @@
 #include <linux/seccomp.h>
 #include <poll.h>
 #include <signal.h>
-#include <stdbool.h>
 #include <stddef.h>
 #include <string.h>
 #include <sys/ioctl.h>
@@ -79,7 +78,7 @@ static void resume(int listener, uint64_t id) {
     if (ioctl(listener, SECCOMP_IOCTL_NOTIF_SEND, &response) < 0 && errno != ENOENT) err(1, "cannot resume a call");
 }
 
-static _Noreturn void supervise(int listener, int64_t delay_ns, bool is_serial, volatile struct counters *counters) {
+[[noreturn]] static void supervise(int listener, int64_t delay_ns, bool is_serial, volatile struct counters *counters) {
     /* A ring in the order of arrival, which is also the order of the due times. */
     static struct {
         uint64_t id;
@@ -97,7 +96,7 @@ static _Noreturn void supervise(int listener, int64_t delay_ns, bool is_serial, 
         int64_t due_ns = resumed < received ? calls[resumed % WAITING_CALLS_MAX].due_ns : NEVER;
         struct pollfd input = {received - resumed < WAITING_CALLS_MAX ? listener : -1, POLLIN, 0};
         struct timespec timeout;
-        if (ppoll(&input, 1, timeout_until(due_ns, &timeout), NULL) <= 0) continue;
+        if (ppoll(&input, 1, timeout_until(due_ns, &timeout), nullptr) <= 0) continue;
 
         struct seccomp_notif call = {0};
         if (ioctl(listener, SECCOMP_IOCTL_NOTIF_RECV, &call) < 0) {

@@ -9,7 +9,6 @@
 #include <malloc.h>
 #include <netinet/in.h>
 #include <netinet/tcp.h>
-#include <stdbool.h>
 #include <string.h>
 #include <sys/epoll.h>
 #include <sys/socket.h>
@@ -90,7 +89,7 @@ static void listen_on(int port, int target_port) {
 }
 
 static void accept_connection(int listener) {
-    int incoming = accept(listener, NULL, NULL);
+    int incoming = accept(listener, nullptr, nullptr);
     if (incoming < 0) return;
 
     struct sockaddr_in address = loopback(ends[listener].target_port);
@@ -118,7 +117,7 @@ static void receive_chunk(int fd, int64_t arrival_ns) {
     if (size <= 0) {
         size = 0;
         end->state = ENDED;
-        epoll_ctl(poller, EPOLL_CTL_DEL, fd, NULL);
+        epoll_ctl(poller, EPOLL_CTL_DEL, fd, nullptr);
     }
 
     chunk = realloc(chunk, sizeof *chunk + size);
@@ -164,7 +163,7 @@ static void update_watched_events(int fd) {
     epoll_ctl(poller, EPOLL_CTL_MOD, fd, &(struct epoll_event){events, {.fd = fd}});
 }
 
-static _Noreturn void relay(void) {
+[[noreturn]] static void relay(void) {
     for (;;) {
         int64_t due_ns = NEVER;
         for (int fd = 0; fd <= highest_socket; fd++) {
@@ -177,7 +176,7 @@ static _Noreturn void relay(void) {
 
         struct epoll_event events[EVENTS_MAX];
         struct timespec timeout;
-        int count = epoll_pwait2(poller, events, EVENTS_MAX, timeout_until(due_ns, &timeout), NULL);
+        int count = epoll_pwait2(poller, events, EVENTS_MAX, timeout_until(due_ns, &timeout), nullptr);
         if (count < 0 && errno != EINTR) err(1, "cannot wait for sockets");
 
         int64_t arrival_ns = now_ns();

@@ -25,7 +25,7 @@ static volatile struct counters *map_counters(const char *path) {
     int file = open(path, O_RDWR | O_CREAT | O_CLOEXEC, 0644);
     if (file < 0 || ftruncate(file, sizeof(struct counters)) < 0) err(1, "cannot create %s", path);
 
-    void *counters = mmap(NULL, sizeof(struct counters), PROT_READ | PROT_WRITE, MAP_SHARED, file, 0);
+    void *counters = mmap(nullptr, sizeof(struct counters), PROT_READ | PROT_WRITE, MAP_SHARED, file, 0);
     if (counters == MAP_FAILED) err(1, "cannot map %s", path);
 
     close(file);
@@ -53,9 +53,9 @@ static int64_t now_ns(void) {
     return now.tv_sec * INT64_C(1000000000) + now.tv_nsec;
 }
 
-/* Fills `timeout` with the time until `due_ns` and returns it, or returns NULL if `due_ns` is NEVER. */
+/* Fills `timeout` with the time until `due_ns` and returns it, or returns nullptr if `due_ns` is NEVER. */
 static struct timespec *timeout_until(int64_t due_ns, struct timespec *timeout) {
-    if (due_ns == NEVER) return NULL;
+    if (due_ns == NEVER) return nullptr;
 
     int64_t left_ns = due_ns - now_ns();
     if (left_ns < 0) left_ns = 0;
