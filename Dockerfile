@@ -1,6 +1,6 @@
 # Builds the image from source: docker build -t raftline .
 # tools/package/Dockerfile builds the same image from a binary that was compiled outside a container.
-FROM rust:1.95-bookworm AS build
+FROM rust:1.100-bookworm AS build
 WORKDIR /src
 COPY . .
 RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,target=/src/target,sharing=locked \

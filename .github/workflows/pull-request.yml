@@ -18,10 +18,10 @@ jobs:
     timeout-minutes: 90
     # The checks install Debian packages, and some tests mount file systems.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --init
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - uses: ./.github/actions/tools

@@ -25,9 +25,9 @@ jobs:
     timeout-minutes: 90
     env:
       ARCH: ${{ matrix.arch }}
-      RUSTUP_TOOLCHAIN: "1.95"
+      RUSTUP_TOOLCHAIN: "1.100"
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
@@ -51,7 +51,7 @@ jobs:
           docker build --tag "raftline-dev:$ARCH" "$(tools/package/dev-image target/package/image/bin/raftline)"
           docker run --detach --name dev "raftline-dev:$ARCH"
           docker exec dev raftline cluster health --wait --timeout 60
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: release-${{ matrix.arch }}
           path: target/package/release
@@ -64,10 +64,10 @@ jobs:
     permissions:
       contents: write
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with:
           pattern: release-*
           path: release

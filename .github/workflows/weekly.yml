@@ -19,17 +19,17 @@ jobs:
     timeout-minutes: 360
     # The checks install Debian packages, and create network namespaces and containers.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --init
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           # The upgrade check builds earlier releases.
           fetch-depth: 0
           persist-credentials: false
       - uses: ./.github/actions/tools
       - run: .ci/long ${{ matrix.steps }}
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         if: failure()
         with:
           name: long-${{ strategy.job-index }}
