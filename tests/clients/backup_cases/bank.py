@@ -5,9 +5,11 @@ the compacted topic `balances`, and the group's offset.
 """
 
 import collections
+import concurrent.futures
 import contextlib
 import itertools
 import random
+import threading
 from collections.abc import Callable
 
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
@@ -16,6 +18,7 @@ from link_cases.sites import TIMEOUT, same
 from .sites import BACKED_UP, EAGER_COMPACTION, BucketSite
 
 ABORT_EVERY = 4
+SEND_OFFSETS_SECONDS = 20
 
 
 def create_topics(site: BucketSite) -> None:
@@ -68,7 +71,7 @@ class Teller:
 
     def run_with_restarts(self, is_finished: Callable[[], bool]) -> None:
         while not is_finished():
-            with contextlib.suppress(KafkaException):
+            with contextlib.suppress(KafkaException, TimeoutError):
                 self.run(is_finished)
 
     def run(self, is_finished: Callable[[], bool]) -> None:
@@ -106,6 +109,24 @@ def prepare(producer: Producer, consumer: Consumer, transfers: dict[int, str], b
         for account in book(balances, transfer):
             producer.produce("balances", f"{account}={balances[account]}", key=account)
 
-    offsets = [TopicPartition("transfers", 0, max(transfers) + 1)]
-    producer.send_offsets_to_transaction(offsets, consumer.consumer_group_metadata(), TIMEOUT)
+    send_offset(producer, consumer, max(transfers) + 1)
     producer.flush(TIMEOUT)
+
+
+def send_offset(producer: Producer, consumer: Consumer, offset: int) -> None:
+    """Adds the group's offset to the transaction. Raises `TimeoutError` if the producer hangs and must be replaced.
+
+    After a kill, librdkafka can ignore the call's own timeout: https://github.com/confluentinc/librdkafka/issues/5511
+    """
+    group = consumer.consumer_group_metadata()
+    outcome = concurrent.futures.Future()
+
+    def send() -> None:
+        try:
+            outcome.set_result(producer.send_offsets_to_transaction([TopicPartition("transfers", 0, offset)], group, TIMEOUT))
+        except KafkaException as error:
+            outcome.set_exception(error)
+
+    # An executor's thread would block the script's exit.
+    threading.Thread(target=send, daemon=True).start()
+    outcome.result(SEND_OFFSETS_SECONDS)
