@@ -9,7 +9,7 @@ import statistics
 import time
 from typing import Any
 
-from harness import checked, needs_program, wait_for  # type: ignore[import-not-found]
+from harness import checked, wait_for  # type: ignore[import-not-found]
 from java import fetched_class_path  # type: ignore[import-not-found]
 from measuring import Process, say  # type: ignore[import-not-found]
 
@@ -123,7 +123,6 @@ def describe(rounds: list[Round]) -> str:
 
 def build_java(folder: pathlib.Path, artifact: str, name: str) -> list[str]:
     """Compiles the class `name` of benches/ into `folder`, and returns the command that runs it."""
-    needs_program("javac", "default-jdk-headless")
     class_path = fetched_class_path(folder, artifact)
     source = pathlib.Path(__file__).with_name(f"{name}.java")
     checked(f"compile {name}", ["javac", "-proc:none", "-cp", class_path, "-d", folder, source])

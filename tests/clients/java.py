@@ -1,18 +1,20 @@
 """Kafka's own command-line tools, the Java clients in them: fetched with Maven, run as processes."""
 
+import functools
 import os
 import pathlib
 import re
+import shutil
 import subprocess
 import time
 
-from harness import checked, needs_program, one_at_a_time
+from harness import checked, one_at_a_time
 
-VERSION = os.environ.get("KAFKA_VERSION", "4.1.0")
+VERSION = os.environ.get("KAFKA_VERSION", "4.4.0")
 TOPICS = "org.apache.kafka.tools.TopicCommand"
 PRODUCER = "org.apache.kafka.tools.ConsoleProducer"
 CONSUMER = "org.apache.kafka.tools.consumer.ConsoleConsumer"
-CONFIGS = "kafka.admin.ConfigCommand"
+CONFIGS = "org.apache.kafka.tools.ConfigCommand"
 ACLS = "org.apache.kafka.tools.AclCommand"
 OFFSETS = "org.apache.kafka.tools.GetOffsetShell"
 GROUPS = "org.apache.kafka.tools.consumer.group.ConsumerGroupCommand"
@@ -24,20 +26,30 @@ ELECT = "org.apache.kafka.tools.LeaderElectionCommand"
 API_VERSIONS = "org.apache.kafka.tools.BrokerApiVersionsCommand"
 
 # Plugin and all have their versions: nothing has to be asked that may be answered differently tomorrow.
-CLASS_PATH_GOAL = "org.apache.maven.plugins:maven-dependency-plugin:3.6.1:build-classpath"
+CLASS_PATH_GOAL = "org.apache.maven.plugins:maven-dependency-plugin:3.11.0:build-classpath"
 POM = """<project xmlns="http://maven.apache.org/POM/4.0.0">
 <modelVersion>4.0.0</modelVersion><groupId>none</groupId><artifactId>none</artifactId><version>1</version>
 <dependencies>{}</dependencies></project>"""
 DEPENDENCY = "<dependency><groupId>{}</groupId><artifactId>{}</artifactId><version>{}</version></dependency>"
-LOGGER = "org.slf4j:slf4j-simple:1.7.36"
+LOGGER = "org.slf4j:slf4j-simple:2.0.20"
 ATTEMPTS = 3
+
+
+@functools.cache
+def needs_java():
+    """Ends the script if the JDK or Maven is missing or too old."""
+    for program, name, minimum in (("javac", "JDK", "25"), ("mvn", "Maven", "3.10")):
+        output = checked(f"run {program}", [program, "--version"]) if shutil.which(program) else ""
+        found = re.search(r"(?:javac|Maven) (\d+(?:\.\d+)*)", output)
+        if not found or [*map(int, found[1].split("."))] < [*map(int, minimum.split("."))]:
+            raise SystemExit(f"{name} {minimum} or later is required, but PATH has {found[0] if found else f'no {program}'}: install it")
 
 
 def fetched_class_path(directory, *artifacts):
     """Has Maven download what is not there yet of each GROUP:ARTIFACT:VERSION; a download that breaks is tried again."""
-    needs_program("java", "default-jre-headless")
-    needs_program("mvn", "maven")
-    dependencies = "".join(DEPENDENCY.format(*artifact.split(":")) for artifact in (*artifacts, LOGGER))
+    needs_java()
+    # The logger comes first, so that Maven selects its version of SLF4J's API. With an older API, nothing is logged.
+    dependencies = "".join(DEPENDENCY.format(*artifact.split(":")) for artifact in (LOGGER, *artifacts))
     (directory / "pom.xml").write_text(POM.format(dependencies))
     command = ["mvn", "-q", "-B", CLASS_PATH_GOAL, "-Dmdep.outputFile=class-path"]
     for attempt in range(1, ATTEMPTS + 1):
@@ -65,7 +77,6 @@ class Java:
 
     def compiled(self, name):
         """The directory with the classes of a program of `java/`, compiled."""
-        needs_program("javac", "default-jdk-headless")
         directory = self.cluster.directory / "classes"
         source = pathlib.Path(__file__).with_name("java") / f"{name}.java"
         checked(f"compile {source}", ["javac", "-nowarn", "-proc:none", "-cp", self.class_path, "-d", directory, source])

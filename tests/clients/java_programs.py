@@ -8,7 +8,7 @@ import shutil
 import subprocess
 import tempfile
 
-from harness import checked, needs_program, wait_for
+from harness import checked, wait_for
 from java import fetched_class_path
 
 VERSION = "4.4.0"
@@ -22,7 +22,6 @@ def build(artifacts, programs):
     directory = pathlib.Path(tempfile.mkdtemp(prefix="raftline-java-"))
     atexit.register(shutil.rmtree, directory, ignore_errors=True)
     jars = fetched_class_path(directory, *(f"org.apache.kafka:{artifact}" for artifact in artifacts))
-    needs_program("javac", "default-jdk-headless")
     sources = [pathlib.Path(__file__).with_name("java") / f"{name}.java" for name in programs]
     checked("compile the Java programs", ["javac", "-J-XX:TieredStopAtLevel=1", "-proc:none", "-cp", jars, "-d", directory, *sources])
     return f"{jars}:{directory}"

@@ -31,7 +31,7 @@ from harness import TARGET, Cluster, checked, needs_program, one_at_a_time, wait
 from secured import make_certificates
 
 PROGRAMS = TARGET.resolve() / "object-stores"
-AZURITE_VERSION = "3.35.0"
+AZURITE_VERSION = "3.38.0"
 BUCKET = "records"
 PREFIX = "tests"
 USER = "testkey"
@@ -239,7 +239,7 @@ class Azurite(ObjectStore):
         self.credentials.write_text(f"AZURE_STORAGE_ACCOUNT={USER}\nAZURE_STORAGE_KEY={base64.b64encode(secret.encode()).decode()}\n")
 
     def launch_command(self) -> tuple[list[str], dict[str, str]]:
-        folder = PROGRAMS / "azurite"
+        folder = PROGRAMS / f"azurite-{AZURITE_VERSION}"
         program = folder / "node_modules/.bin/azurite-blob"
         if not program.exists():
             needs_program("npm", "npm")

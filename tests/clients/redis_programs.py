@@ -22,7 +22,7 @@ from application_runs import (
     python_with,
 )
 from harness import checked, needs_program
-from java import fetched_class_path
+from java import fetched_class_path, needs_java
 from java_programs import JAVA, LOGGING
 from redis_cluster import build
 
@@ -30,18 +30,18 @@ SOURCES = pathlib.Path(__file__).resolve().with_name("applications")
 PYTHON_PACKAGES = ["celery[redis]==5.7.0", "rq==3.1.0", "dramatiq==2.2.1", "redis==8.2.1"]
 NODE_PACKAGES = [
     "ioredis@6.2.0",
-    "bullmq@6.9.0",
-    "rate-limiter-flexible@11.7.1",
+    "bullmq@6.9.14",
+    "rate-limiter-flexible@11.10.0",
     "socket.io@4.8.4",
     "socket.io-client@4.8.4",
     "@socket.io/redis-adapter@8.3.0",
 ]
 JAVA_ARTIFACTS = {
-    "LockHolder": ["org.redisson:redisson:3.52.0"],
+    "LockHolder": ["org.redisson:redisson:4.9.0"],
     "SessionStore": [
-        "org.springframework.session:spring-session-data-redis:4.0.4",
-        "org.springframework:spring-web:7.0.8",
-        "io.lettuce:lettuce-core:6.8.2.RELEASE",
+        "org.springframework.session:spring-session-data-redis:4.2.0",
+        "org.springframework:spring-web:7.1.1",
+        "io.lettuce:lettuce-core:7.9.0.RELEASE",
         "jakarta.servlet:jakarta.servlet-api:6.1.0",
     ],
 }
@@ -71,7 +71,7 @@ def ruby(file: str) -> Commands:
 
 
 def java(name: str) -> Commands:
-    needs_program("javac", "default-jdk-headless")
+    needs_java()
     artifacts = JAVA_ARTIFACTS[name]
     directory = cached(f"java-{name}", artifacts, lambda directory: fetched_class_path(directory, *artifacts))
     class_path = f"{(directory / 'class-path').read_text().strip()}:{directory}"

@@ -29,7 +29,7 @@ def consumers(scale: int) -> None:
 
         command = Java(site).command(CONSUMER, "--topic", TOPIC, "--partition", 0, "--offset", 0, "--timeout-ms", TIMEOUT * 1000)
         for setting in ("auto.offset.reset=none", "enable.auto.commit=false", "enable.metrics.push=false", f"max.partition.fetch.bytes={FETCH_BYTES}"):
-            command += ["--consumer-property", setting]
+            command += ["--command-property", setting]
         prefetch = {"max.partition.fetch.bytes": FETCH_BYTES, "queued.min.messages": 100, "fetch.queue.backoff.ms": 10}
 
         with (
