@@ -174,7 +174,7 @@ struct JournalHalf<D: Disk> {
 
 /// One log's segment files with records in a half, and the size of those records.
 struct LogFiles<F> {
-    files: SmallVec<[UnsyncedFile<F>; 1]>,
+    files: SmallVec<UnsyncedFile<F>, 1>,
     bytes: u64,
 }
 
@@ -406,7 +406,7 @@ impl<D: Disk> SharedJournal<D> {
             return None;
         }
 
-        let mut small_tickets = SmallVec::<[_; 16]>::with_capacity(tickets.len());
+        let mut small_tickets = SmallVec::<_, 16>::with_capacity(tickets.len());
         small_tickets.extend(tickets.filter(|ticket| ticket.redo.is_some()));
         if small_tickets.len() >= self.round_logs_min {
             // Also mark the tickets that will not fit. Otherwise their logs would start zero-filling just when the disk

@@ -17,14 +17,14 @@ use bytes::Bytes;
 use raftline_proto::entry::gap::Gap;
 use raftline_proto::entry::{EntryHeader, EntryKind};
 use raftline_proto::ids::{Index, Offset, Term};
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 /// The result of a read by index: encoded entries as stored in the log.
 #[derive(Debug, Default)]
 pub struct EntriesRead {
     /// The entries, complete and contiguous. Each buffer is a slice of a segment, or holds generated placeholders for
     /// entries that compaction removed.
-    pub parts: SmallVec<[Bytes; 2]>,
+    pub parts: SmallVec<Bytes, 2>,
     /// One past the last entry read.
     pub up_to: Index,
     /// The size of all parts.
@@ -163,7 +163,7 @@ impl<D: Disk> Log<D> {
             && EntryHeader::decode(redo.latest()).is_ok_and(|first| first.id.index == from);
 
         is_wanted.then(|| EntriesRead {
-            parts: smallvec![redo.latest().clone()],
+            parts: SmallVec::from([redo.latest().clone()]),
             up_to: last.up_to,
             bytes,
             failed: None,

@@ -330,7 +330,7 @@ impl RealFile {
     }
 
     fn write_some(&self, parts: &[IoSlice<'_>], mut at: u64) -> io::Result<()> {
-        let mut rest = SmallVec::<[IoSlice<'_>; 8]>::from_slice(parts);
+        let mut rest = SmallVec::<IoSlice<'_>, 8>::from(parts);
         let mut rest: &mut [IoSlice<'_>] = &mut rest;
 
         // Drop leading empty parts, so that an empty write is not mistaken for a failure.

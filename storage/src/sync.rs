@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 /// The fsyncs that make a log durable through [`SyncTicket::through`]. May be run on any thread.
 pub struct SyncTicket<D: Disk> {
-    pub(crate) files: SmallVec<[Arc<D::File>; 1]>,
+    pub(crate) files: SmallVec<Arc<D::File>, 1>,
     /// The log's unwritten entries, which must be written before `files` are fsynced.
     pub(crate) tail: Option<Arc<LogTail<D::File>>>,
     pub(crate) dirs: Option<Box<UnsyncedDirs<D>>>,

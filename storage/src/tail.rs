@@ -50,7 +50,7 @@ impl TailBudget {
         };
         let add = |total| Some(total + bytes).filter(|total| *total <= limit);
         self.held
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, add)
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, add)
             .is_ok()
     }
 
@@ -269,7 +269,7 @@ impl<F: DiskFile> LogTail<F> {
         let at = first.at;
         let bytes = unwritten.bytes();
         let is_direct = may_block && bytes >= unwritten.direct_bytes_min;
-        let chunks: SmallVec<[Bytes; 4]> = unwritten
+        let chunks: SmallVec<Bytes, 4> = unwritten
             .chunks
             .iter()
             .map(|chunk| chunk.bytes.clone())
@@ -372,7 +372,7 @@ fn write_direct<F: DiskFile>(
     }))
 }
 
-fn slices<'a>(chunks: impl IntoIterator<Item = &'a Bytes>) -> SmallVec<[IoSlice<'a>; 4]> {
+fn slices<'a>(chunks: impl IntoIterator<Item = &'a Bytes>) -> SmallVec<IoSlice<'a>, 4> {
     chunks
         .into_iter()
         .map(|chunk| IoSlice::new(chunk))

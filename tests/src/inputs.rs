@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 /// One file, split into lines.
 #[derive(Clone, Debug, PartialEq, Eq)]

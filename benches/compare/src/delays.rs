@@ -200,7 +200,7 @@ fn compile(folder: &Path, (name, source): (&str, &str)) -> anyhow::Result<PathBu
         fs::write(&source_file, source)?;
         output_of(
             Command::new("cc")
-                .args(["-O2", "-o"])
+                .args(["-std=c23", "-O2", "-o"])
                 .args([&program, &source_file]),
         )?;
     }

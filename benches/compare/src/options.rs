@@ -97,7 +97,7 @@ pub struct Options {
     )]
     pub kafka_version: String,
     /// Version of the NATS Go module, 2.11 or later.
-    #[arg(long, value_name = "VERSION", default_value = "2.15.3")]
+    #[arg(long, value_name = "VERSION", default_value = "2.15.4")]
     pub nats_version: String,
     #[command(flatten)]
     conditions: ConditionOptions,

@@ -4,7 +4,7 @@ use crate::conditions::Codec;
 use crate::load::RECORD_BYTES;
 use bytes::Bytes;
 use rand::seq::IndexedRandom as _;
-use rand::{Rng as _, RngCore as _};
+use rand::{Rng as _, RngExt as _};
 
 /// Returns [`POOL_RECORDS`] values back to back: log lines if the producers compress, and otherwise random bytes.
 pub fn pool(compression: Option<Codec>) -> Bytes {

@@ -6,7 +6,7 @@ use std::io::{self, ErrorKind};
 
 /// A type that can be stored in the log and sent between nodes.
 ///
-/// Every serde type is encoded with [postcard](https://postcard.jamesmunns.com/wire-format), which stores no field
+/// Every serde type is encoded with [postcard](https://postcard.rs/wire/1.1/), which stores no field
 /// names. To change such a type later, only add enum variants at the end. For another format, implement this trait for a
 /// type of your own, or use [`RawBytes`].
 pub trait Codec: Sized {
@@ -25,7 +25,7 @@ pub trait Codec: Sized {
 
 impl<T: Serialize + DeserializeOwned> Codec for T {
     fn encode(&self) -> io::Result<Vec<u8>> {
-        postcard::to_extend(self, Vec::new()).map_err(invalid)
+        postcard::to_vec(self).map_err(invalid)
     }
 
     fn decode(bytes: &[u8]) -> io::Result<Self> {

@@ -8,8 +8,8 @@ use raftline_proto::ids::{EntryId, GroupId, Index, Offset, Position, Term};
 use raftline_proto::snapshot::SnapshotPart;
 use raftline_proto::time::Timestamp;
 use raftline_storage::{Disk, Log, LogOptions, OpenError, SimDisk};
-use rand::{Rng, SeedableRng};
-use rand_xoshiro::Xoshiro256PlusPlus;
+use rand::rngs::Xoshiro256PlusPlus;
+use rand::{RngExt, SeedableRng};
 use std::path::{Path, PathBuf};
 
 pub const GROUP: GroupId = GroupId(7);

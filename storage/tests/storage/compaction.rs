@@ -7,7 +7,7 @@ use raftline_proto::entry::{EntryHeader, EntryKind, decode_run};
 use raftline_proto::ids::{Index, Offset, Position};
 use raftline_proto::time::Timestamp;
 use raftline_storage::{CompactionError, CompactionRule, Log, OpenError, RealDisk, SimDisk};
-use rand::Rng;
+use rand::RngExt;
 
 const ROUNDS: u64 = 120;
 

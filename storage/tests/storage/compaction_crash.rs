@@ -9,7 +9,7 @@ use crate::power_disk::PowerDisk;
 use raftline_proto::entry::EntryKind;
 use raftline_proto::ids::{Index, Offset, Position};
 use raftline_storage::{CompactionRule, InstallError, Log, SimDisk};
-use rand::Rng;
+use rand::RngExt;
 use std::collections::BTreeMap;
 
 /// Returns whether `found` is a prefix of `after` followed by the rest of `before`. A crash may leave a log partly

@@ -9,7 +9,7 @@ use crate::common::{
 use bytes::Bytes;
 use raftline_proto::ids::{EntryId, Index, Offset, Position};
 use raftline_storage::{CompactionRule, Log, SimDisk};
-use rand::Rng;
+use rand::RngExt;
 
 const ROUNDS: u64 = 300;
 const LIVES: u32 = 6;

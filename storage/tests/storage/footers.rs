@@ -6,7 +6,7 @@ use crate::common::{
 use raftline_proto::ids::{Index, Offset};
 use raftline_proto::time::Timestamp;
 use raftline_storage::{Log, SimDisk};
-use rand::Rng;
+use rand::RngExt;
 
 /// Returns a log with several terms, a truncation, a membership entry, and a footer on every eligible segment.
 fn log_with_footers() -> (SimDisk, Log<SimDisk>) {

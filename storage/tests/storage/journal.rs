@@ -10,7 +10,7 @@ use raftline_storage::journal::{path, replay};
 use raftline_storage::segment::file_name;
 use raftline_storage::sim::LiveCorruption;
 use raftline_storage::{Disk, DiskFile, LapLimits, Log, Overlay, SimDisk};
-use rand::Rng;
+use rand::RngExt;
 use rig::{LIMITS, LOGS, OWNER, RECORD_HEAD_BYTES, RECORDS_AT, Rig, data, dir, file, flip, shard};
 use std::io::{self, IoSlice};
 

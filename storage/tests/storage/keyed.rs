@@ -10,7 +10,7 @@ use raftline_proto::entry::{EntryHeader, EntryKind, ProducerBatch};
 use raftline_proto::ids::{EntryId, Index, Offset, ProducerId, Term};
 use raftline_proto::time::Timestamp;
 use raftline_storage::{CompactionRule, Disk, Log};
-use rand::Rng;
+use rand::RngExt;
 use std::collections::BTreeMap;
 
 /// A decoded record, as a consumer sees it.

@@ -9,7 +9,7 @@ use raftline_proto::ids::{EntryId, Index, Offset, Position};
 use raftline_proto::time::Timestamp;
 use raftline_storage::segment::HEAD_BYTES_MAX;
 use raftline_storage::{CompactionRule, Log, SimDisk};
-use rand::Rng;
+use rand::RngExt;
 
 const ROUNDS: u64 = 100;
 const STEPS: u32 = 60;

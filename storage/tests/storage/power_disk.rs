@@ -48,7 +48,7 @@ impl PowerDisk {
 
 /// Uses up one operation, or fails if none is left.
 fn spend(left: &AtomicU64) -> io::Result<()> {
-    let spent = left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| {
+    let spent = left.try_update(Ordering::Relaxed, Ordering::Relaxed, |left| {
         left.checked_sub(1)
     });
     spent

@@ -6,7 +6,7 @@ use raftline_proto::ids::{EntryId, EntryRange, Index, Position};
 use raftline_storage::repair::{Patched, Repair, discard, salvage};
 use raftline_storage::sim::LiveCorruption;
 use raftline_storage::{Disk, Log, SimDisk};
-use rand::Rng;
+use rand::RngExt;
 
 fn replica(term: u64, entry_bytes: usize) -> (SimDisk, Log<SimDisk>) {
     let (disk, mut log) = fresh(3000);

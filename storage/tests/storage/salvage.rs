@@ -12,7 +12,7 @@ use raftline_proto::time::Timestamp;
 use raftline_storage::salvage::{LogBuilder, Remains};
 use raftline_storage::sim::LiveCorruption;
 use raftline_storage::{CompactionRule, Disk, Log, SimDisk};
-use rand::Rng;
+use rand::RngExt;
 
 fn salvaged(disk: &SimDisk) -> Vec<Entry> {
     let mut entries = Vec::new();

@@ -4,7 +4,7 @@ use crate::common::{GROUP, fill, fresh, random, retain, segment_files, sync};
 use raftline_proto::ids::Index;
 use raftline_storage::sim::LiveCorruption;
 use raftline_storage::{Disk, Log, Scrub, SimDisk};
-use rand::Rng;
+use rand::RngExt;
 
 /// Runs one full pass. Returns the bytes read, and whether any suspect location was corrupt.
 fn pass(disk: &SimDisk, log: &Log<SimDisk>, bytes_max: u64) -> (u64, bool) {

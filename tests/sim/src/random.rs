@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use rand::{Rng, RngCore, SeedableRng};
-use rand_xoshiro::Xoshiro256PlusPlus;
+use rand::rngs::Xoshiro256PlusPlus;
+use rand::{Rng, RngExt, SeedableRng};
 
 /// A deterministic generator of pseudo-random values.
 #[derive(Clone, Debug)]

@@ -8,7 +8,7 @@ use crate::clock::{self, PATIENCE};
 use crate::load::RECORD_BYTES;
 use anyhow::ensure;
 use bytes::{Buf as _, BufMut as _};
-use rand::RngCore as _;
+use rand::Rng as _;
 
 /// A connection to each leader, with a Produce request that has one batch for each of the leader's partitions.
 pub struct FixedProducer {

@@ -1,7 +1,7 @@
 //! Runs the two delay programs. A busy machine only makes a delay longer, so the tests check lower bounds.
 
 use super::*;
-use rand::RngCore as _;
+use rand::Rng as _;
 use std::thread;
 use std::time::Duration;
 use tempfile::TempDir;

@@ -5,7 +5,6 @@ use super::response_meter::ResponseMeter;
 use super::sequence_gaps::SequenceGaps;
 use bytes::Bytes;
 use parking_lot::Mutex;
-use raftline_kafka::extended::{self, ExtendedResponse};
 use raftline_kafka::kafka_protocol::protocol::Encodable;
 use raftline_kafka::messages;
 use raftline_proto::time::Monotonic;
@@ -48,21 +47,6 @@ impl Call {
         let bytes = result.compute_size(self.version()).unwrap_or(0);
         results.push(result);
         self.meter.add(bytes).await;
-    }
-
-    /// Encodes a response together with the fields that its newest version adds.
-    pub(crate) fn respond_extended<A: ExtendedResponse>(
-        &self,
-        admission: &Admission,
-        mut response: A,
-        added: &[A::Added],
-    ) -> EncodedResponse {
-        let frame = self.prepare(admission, &mut response).and_then(|()| {
-            extended::encode(self.version(), self.correlation_id, &response, added)
-                .map_err(CloseReason::refused)
-        });
-
-        EncodedResponse::now(frame.map(|frame| vec![frame]))
     }
 
     /// Reserves a response's memory, counts its errors and sets its throttle time.

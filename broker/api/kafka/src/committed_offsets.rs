@@ -11,7 +11,6 @@ use raftline_coordinators::consumer_groups::types::{
     OffsetDelete, OffsetFetch, TopicPartition,
 };
 use raftline_kafka::error::ErrorCode;
-use raftline_kafka::extended::OFFSET_IDS_FROM;
 use raftline_kafka::kafka_protocol::messages::offset_commit_response::{
     OffsetCommitResponsePartition, OffsetCommitResponseTopic,
 };
@@ -27,6 +26,7 @@ use raftline_kafka::kafka_protocol::messages::{
     OffsetCommitRequest, OffsetCommitResponse, OffsetDeleteRequest, OffsetDeleteResponse,
     OffsetFetchRequest, OffsetFetchResponse, TopicName,
 };
+use raftline_kafka::topic_ids::OFFSET_IDS_FROM;
 use raftline_kafka::uuid::Uuid;
 use raftline_proto::access::Operation;
 use raftline_proto::ids::TopicId;

@@ -1,7 +1,7 @@
 //! Consumer groups: finding the coordinator, the classic membership protocol, and listing, describing and deleting
 //! groups.
 
-use super::call::{Call, EncodedResponse};
+use super::call::Call;
 use super::errors::OK;
 use super::listener::{ListenerState, text};
 use super::metadata;
@@ -444,25 +444,22 @@ pub(crate) async fn delete(
     listener: &ListenerState,
     call: &Call,
     request: DeleteGroupsRequest,
-) -> EncodedResponse {
+) -> DeleteGroupsResponse {
     let mut results = Vec::with_capacity(request.groups_names.len());
-    let mut causes = Vec::with_capacity(request.groups_names.len());
 
     for group in request.groups_names {
         let (error, cause) = delete_group(listener, call, &group).await;
-        if call.version() >= DELETION_CAUSES_FROM {
-            call.meter.add(cause.as_ref().map_or(0, String::len)).await;
-            causes.push(cause);
-        }
+        // A message that is not encoded would take memory that the meter does not count.
+        let cause = cause.filter(|_| call.version() >= DELETION_CAUSES_FROM);
 
         let result = DeletableGroupResult::default()
             .with_group_id(group)
-            .with_error_code(error);
+            .with_error_code(error)
+            .with_error_message(cause.map(text));
         call.push(&mut results, result).await;
     }
 
-    let response = DeleteGroupsResponse::default().with_results(results);
-    call.respond_extended(&listener.broker.admission, response, &causes)
+    DeleteGroupsResponse::default().with_results(results)
 }
 
 /// The first version of DeleteGroups whose response has error messages.

@@ -1,6 +1,6 @@
 //! DescribeLogDirs: the disk usage of this broker's replicas. A broker has exactly one log directory.
 
-use super::call::{Call, EncodedResponse};
+use super::call::Call;
 use super::errors::OK;
 use super::listener::{ListenerState, text};
 use super::metadata;
@@ -21,9 +21,9 @@ use std::sync::Arc;
 /// Handles DescribeLogDirs. As in Kafka, partitions without a replica on this broker are omitted.
 pub(crate) async fn describe(
     listener: &ListenerState,
-    call: &Call,
+    _call: &Call,
     request: DescribeLogDirsRequest,
-) -> EncodedResponse {
+) -> DescribeLogDirsResponse {
     let mut topics = Vec::new();
     for (topic, indexes) in asked(listener, request) {
         let mut partitions = Vec::new();
@@ -49,10 +49,12 @@ pub(crate) async fn describe(
         }
     }
 
-    let directory = listener.broker.identity.directory();
+    let broker = &listener.broker;
+    let directory = broker.identity.directory();
     let result = DescribeLogDirsResult::default()
         .with_error_code(OK)
         .with_log_dir(text(directory.to_string_lossy()))
+        .with_is_cordoned(is_cordoned(&broker.view.image(), broker.identity.node()))
         .with_topics(topics);
     let result = match rustix::fs::statvfs(directory) {
         Ok(facts) => result
@@ -61,13 +63,9 @@ pub(crate) async fn describe(
         Err(_) => result.with_error_code(ErrorCode::KafkaStorageError.code()),
     };
 
-    let response = DescribeLogDirsResponse::default()
+    DescribeLogDirsResponse::default()
         .with_error_code(OK)
-        .with_results(vec![result]);
-
-    let broker = &listener.broker;
-    let cordons = [is_cordoned(&broker.view.image(), broker.identity.node())];
-    call.respond_extended(&broker.admission, response, &cordons)
+        .with_results(vec![result])
 }
 
 /// Returns the requested topics and partitions, without duplicates. A null list means all.

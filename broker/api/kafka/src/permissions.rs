@@ -55,10 +55,9 @@ pub(crate) fn required_by_request(body: &Body) -> Option<(Operation, Resource<'_
         Body::AddOffsetsToTxn(request) => {
             (Write, Resource::transactional_id(&request.transactional_id))
         }
-        Body::TxnOffsetCommit(request) => (
-            Write,
-            Resource::transactional_id(&request.message.transactional_id),
-        ),
+        Body::TxnOffsetCommit(request) => {
+            (Write, Resource::transactional_id(&request.transactional_id))
+        }
         // These return a result per resource, so their handlers check each resource.
         Body::Produce(_)
         | Body::InitProducerId(_)

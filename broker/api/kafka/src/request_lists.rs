@@ -1,8 +1,8 @@
 //! Measures the lists of a request, and removes repeated names from them.
 
-use raftline_kafka::extended::has_offset_topic_ids;
 use raftline_kafka::messages::{self, Body};
 use raftline_kafka::request::Request;
+use raftline_kafka::topic_ids::has_offset_topic_ids;
 use raftline_proto::limits::TOPIC_NAME_BYTES_MAX;
 use raftline_services::admission::list_memory::ListSize;
 use std::collections::HashSet;

@@ -1,7 +1,7 @@
 //! The requests of idempotent and transactional producers: InitProducerId, AddPartitionsToTxn, AddOffsetsToTxn,
 //! TxnOffsetCommit and EndTxn.
 
-use super::call::{Call, EncodedResponse};
+use super::call::Call;
 use super::committed_offsets::{self, Codes};
 use super::errors::{self, KafkaError, OK};
 use super::listener::ListenerState;
@@ -11,11 +11,10 @@ use raftline_coordinators::transactions::limits::IDS_MAX;
 use raftline_coordinators::transactions::record::Participant;
 use raftline_coordinators::transactions::types::{Operation, TransactionError};
 use raftline_kafka::error::ErrorCode;
-use raftline_kafka::extended::{TXN_OFFSET_IDS_FROM, TxnCommitRequest};
 use raftline_kafka::kafka_protocol::messages as m;
 use raftline_kafka::leader::NodeEndpoint;
+use raftline_kafka::topic_ids::TXN_OFFSET_IDS_FROM;
 use raftline_kafka::transactions::{added_partitions, committed_offsets as offsets_response};
-use raftline_kafka::uuid::Uuid;
 use raftline_proto::access::Operation::{Describe, Read, Write};
 use raftline_proto::access::Resource;
 use raftline_proto::ids::ProducerId;
@@ -340,29 +339,17 @@ pub(crate) async fn end(
 pub(crate) async fn commit_offsets(
     listener: &ListenerState,
     call: &Call,
-    request: TxnCommitRequest,
-) -> EncodedResponse {
-    let TxnCommitRequest { message, topic_ids } = request;
-    let response = commit_in_transaction(listener, call, message, &topic_ids).await;
-
-    call.respond_extended(&listener.broker.admission, response, &topic_ids)
-}
-
-async fn commit_in_transaction(
-    listener: &ListenerState,
-    call: &Call,
     mut request: m::TxnOffsetCommitRequest,
-    topic_ids: &[Uuid],
 ) -> m::TxnOffsetCommitResponse {
     if let Err(code) = listener.require_group(call, Read, &request.group_id) {
         return offsets_response(&request, |_| code);
     }
 
-    let mut ids = topic_ids.iter().copied();
+    let has_ids = call.version() >= TXN_OFFSET_IDS_FROM;
     let topics = request
         .topics
         .iter_mut()
-        .map(|topic| (&mut topic.name, ids.next()));
+        .map(|topic| (&mut topic.name, has_ids.then_some(topic.topic_id)));
     let rejected = committed_offsets::resolve_topics(listener, call, topics);
 
     let offsets = request
@@ -389,7 +376,7 @@ async fn commit_in_transaction(
         group: request.group_id.to_string(),
         member_id: request.member_id.to_string(),
         instance_id: request.group_instance_id.as_deref().map(String::from),
-        generation: request.generation_id,
+        generation: request.generation_id_or_member_epoch,
         offsets: offsets.collect(),
     };
     if listener.broker.shares.conflicts_with(&commit).await {

@@ -73,7 +73,7 @@ pub enum PeerBody {
     Raft {
         message: Message,
         /// The encoded entries that an append carries, split over any number of buffers.
-        entries: SmallVec<[Bytes; 2]>,
+        entries: SmallVec<Bytes, 2>,
     },
 }
 

@@ -113,7 +113,7 @@ impl SendBuffer {
         context: &mut Context<'_>,
     ) -> Poll<io::Result<()>> {
         while !self.parts.is_empty() {
-            let slices: SmallVec<[IoSlice<'_>; 8]> = self
+            let slices: SmallVec<IoSlice<'_>, 8> = self
                 .parts
                 .iter()
                 .take(SLICES_MAX)
@@ -306,7 +306,7 @@ impl KeepAliveTimer {
         let ticks = self
             .silence
             .0
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, more)
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, more)
             .unwrap_or(0);
 
         match limits::PEER_PING_INTERVAL * ticks.saturating_sub(1) > self.class.ping_timeout() {

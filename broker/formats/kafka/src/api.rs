@@ -433,18 +433,9 @@ mod tests {
     fn version_ranges_and_header_encodings_match_kafka_protocol() {
         for api in Api::all() {
             let range = theirs(api).valid_versions();
-            // These are decoded by hand, so they may be ahead of the crate.
-            let may_be_ahead = matches!(
-                api,
-                Api::ApiVersions
-                    | Api::ShareFetch
-                    | Api::ShareAcknowledge
-                    | Api::DescribeShareGroupOffsets
-            );
-            let is_covered =
-                may_be_ahead || crate::extended::base_version(api, api.last_version()) <= range.max;
             assert!(
-                range.min <= crate::legacy::first_current_version(api) && is_covered,
+                range.min <= crate::legacy::first_current_version(api)
+                    && api.last_version() <= range.max,
                 "{api}: {range}"
             );
 

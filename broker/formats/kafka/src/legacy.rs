@@ -2,12 +2,18 @@
 //! ruby-kafka and Ansible's Kafka modules send them whatever the broker advertises.
 //!
 //! Their codecs use the crate's types, so that one handler serves all versions. A message without a codec here has the
-//! layout of its [base version](crate::extended::base_version).
+//! layout of its [base version](base_version).
 
 pub(crate) mod requests;
 pub(crate) mod responses;
 
 use crate::api::Api;
+
+/// Returns the crate's first version of `api` if `version` is one of this module's, and otherwise `version` itself.
+#[must_use]
+pub fn base_version(api: Api, version: i16) -> i16 {
+    version.max(first_current_version(api))
+}
 
 /// Returns the first version of `api` that is not one of this module's.
 pub(crate) const fn first_current_version(api: Api) -> i16 {

@@ -1,13 +1,12 @@
 //! Decodes request bodies after the precheck, and encodes responses as frames.
 //!
 //! Produce, Fetch, ApiVersions and the messages in [`crate::shares`] are hand-written. The other messages use the types of the
-//! `kafka-protocol` crate. [`crate::extended`] and `legacy` have the versions that this crate lacks.
+//! `kafka-protocol` crate. [`crate::legacy`] has the versions that this crate lacks.
 
 use crate::api::Api;
 use crate::api_versions::ApiVersionsRequest;
-use crate::extended::{TxnCommitRequest, base_version, requests};
 use crate::fetch::FetchRequest;
-use crate::legacy;
+use crate::legacy::{self, base_version};
 use crate::limits::REQUEST_ELEMENTS_MAX;
 use crate::outcome::MayFail;
 use crate::precheck::{Cost, PrecheckError, Shape, precheck};
@@ -53,7 +52,6 @@ macro_rules! messages {
             ShareFetch(ShareRequest),
             ShareAcknowledge(ShareRequest),
             DescribeShareGroupOffsets(ShareOffsetsRequest),
-            TxnOffsetCommit(TxnCommitRequest),
             $($api(m::$request),)+
         }
 
@@ -65,7 +63,6 @@ macro_rules! messages {
             pub fn decode(request: &Request) -> Result<Self, DecodeError> {
                 let version = request.header.version;
                 let body = &request.body;
-                let is_extended = version > base_version(request.header.api, version);
                 match request.header.api {
                     Api::Produce => Ok(Self::Produce(ProduceRequest::decode(version, body)?)),
                     Api::Fetch => Ok(Self::Fetch(FetchRequest::decode(version, body)?)),
@@ -73,17 +70,11 @@ macro_rules! messages {
                     api @ Api::ShareFetch => Ok(Self::ShareFetch(ShareRequest::decode(api, version, body)?)),
                     api @ Api::ShareAcknowledge => Ok(Self::ShareAcknowledge(ShareRequest::decode(api, version, body)?)),
                     Api::DescribeShareGroupOffsets => Ok(Self::DescribeShareGroupOffsets(ShareOffsetsRequest::decode(body)?)),
-                    Api::OffsetCommit if is_extended => decode_by_hand(request, requests::offset_commit).map(Self::OffsetCommit),
-                    Api::OffsetFetch if is_extended => decode_by_hand(request, requests::offset_fetch).map(Self::OffsetFetch),
-                    Api::WriteTxnMarkers if is_extended => decode_by_hand(request, requests::write_txn_markers).map(Self::WriteTxnMarkers),
-                    Api::TxnOffsetCommit if is_extended => decode_by_hand(request, requests::txn_offset_commit).map(Self::TxnOffsetCommit),
                     Api::CreateTopics if version == 0 => decode_by_hand(request, legacy::requests::create_topics).map(Self::CreateTopics),
                     Api::DescribeAcls if version == 0 => decode_by_hand(request, legacy::requests::describe_acls).map(Self::DescribeAcls),
                     Api::CreateAcls if version == 0 => decode_by_hand(request, legacy::requests::create_acls).map(Self::CreateAcls),
                     Api::DeleteAcls if version == 0 => decode_by_hand(request, legacy::requests::delete_acls).map(Self::DeleteAcls),
                     Api::DescribeConfigs if version == 0 => decode_by_hand(request, legacy::requests::describe_configs).map(Self::DescribeConfigs),
-                    api @ Api::TxnOffsetCommit => decode::<m::TxnOffsetCommitRequest>(api, &shapes::TXN_OFFSET_COMMIT, version, body)
-                        .map(|message| Self::TxnOffsetCommit(message.into())),
                     $(Api::$api => decode(Api::$api, &shapes::$shape, version, body).map(Self::$api),)+
                 }
             }
@@ -167,7 +158,6 @@ macro_rules! messages {
             match api {
                 Api::Produce | Api::Fetch | Api::ApiVersions => None,
                 Api::ShareFetch | Api::ShareAcknowledge | Api::DescribeShareGroupOffsets => None,
-                Api::TxnOffsetCommit => Some(&shapes::TXN_OFFSET_COMMIT),
                 $(Api::$api => Some(&shapes::$shape),)+
             }
         }
@@ -204,6 +194,7 @@ messages! {
     AddOffsetsToTxn: AddOffsetsToTxnRequest, AddOffsetsToTxnResponse, ADD_OFFSETS_TO_TXN;
     EndTxn: EndTxnRequest, EndTxnResponse, END_TXN;
     WriteTxnMarkers: WriteTxnMarkersRequest, WriteTxnMarkersResponse, WRITE_TXN_MARKERS;
+    TxnOffsetCommit: TxnOffsetCommitRequest, TxnOffsetCommitResponse, TXN_OFFSET_COMMIT;
     DescribeProducers: DescribeProducersRequest, DescribeProducersResponse, DESCRIBE_PRODUCERS;
     DescribeTransactions: DescribeTransactionsRequest, DescribeTransactionsResponse, DESCRIBE_TRANSACTIONS;
     ListTransactions: ListTransactionsRequest, ListTransactionsResponse, LIST_TRANSACTIONS;
@@ -265,14 +256,6 @@ pub trait Response: Encodable + MayFail {
 /// A function that writes the body of a response in the given version.
 pub type BodyEncoder<A> = fn(&A, i16, &mut FrameWriter);
 
-impl Response for m::TxnOffsetCommitResponse {
-    const API: Api = Api::TxnOffsetCommit;
-
-    fn set_throttle_time(&mut self, millis: i32) {
-        self.throttle_time_ms = millis;
-    }
-}
-
 /// Encodes a complete response frame for the request with this version and correlation id.
 ///
 /// # Errors
@@ -286,13 +269,8 @@ pub fn encode<A: Response>(
     answer: &A,
 ) -> Result<Bytes, EncodeError> {
     let api = A::API;
-    let is_legacy = version < legacy::first_current_version(api);
-    let has_base_layout = is_legacy || matches!(api, Api::ListOffsets | Api::WriteTxnMarkers);
-    let layout = if has_base_layout {
-        base_version(api, version)
-    } else {
-        version
-    };
+    let layout = base_version(api, version);
+    let is_legacy = layout != version;
 
     let body_bytes = answer.compute_size(layout).unwrap_or(0);
     let mut output = start_frame(api, version, correlation_id, body_bytes);
@@ -384,7 +362,7 @@ fn refused(api: Api, version: i16, reason: &dyn fmt::Display) -> DecodeError {
     }
 }
 
-/// Prechecks a request of an extended or a legacy version, and decodes it with `fields`.
+/// Prechecks a request of a legacy version, and decodes it with `fields`.
 fn decode_by_hand<M>(
     request: &Request,
     fields: fn(&mut Input<'_>) -> Result<M, WireError>,

@@ -40,6 +40,7 @@ pub fn committed_offsets(
         });
         TxnOffsetCommitResponseTopic::default()
             .with_name(topic.name.clone())
+            .with_topic_id(topic.topic_id)
             .with_partitions(partitions.collect())
     });
 

@@ -4,7 +4,6 @@
 use crate::api::{Api, ServedApis};
 use crate::api_versions::Features;
 use crate::error::ErrorCode;
-use crate::extended;
 use crate::fetch::{FetchPartitionResponse, FetchRequest, FetchResponse, FetchTopicResponse};
 use crate::messages::{Body, EncodeError, Response, encode};
 use crate::produce::{
@@ -81,9 +80,7 @@ pub fn deny(
         Body::ListGroups(_) => {
             call.encode(&m::ListGroupsResponse::default().with_error_code(CLUSTER))?
         }
-        Body::DeleteGroups(body) => {
-            extended::encode(version, correlation_id, &delete_groups(body), &[])?
-        }
+        Body::DeleteGroups(body) => call.encode(&delete_groups(body))?,
         Body::OffsetDelete(_) => {
             call.encode(&m::OffsetDeleteResponse::default().with_error_code(GROUP))?
         }
@@ -151,8 +148,7 @@ pub fn deny(
             call.encode(&transactions::written_markers(&body, || CLUSTER))?
         }
         Body::TxnOffsetCommit(body) => {
-            let response = transactions::committed_offsets(&body.message, |_| TRANSACTION);
-            extended::encode(version, correlation_id, &response, &body.topic_ids)?
+            call.encode(&transactions::committed_offsets(&body, |_| TRANSACTION))?
         }
         Body::DescribeProducers(body) => {
             let denied =
@@ -181,9 +177,7 @@ pub fn deny(
         Body::AlterUserScramCredentials(body) => call.encode(&alter_credentials(&body))?,
         Body::CreateAcls(body) => call.encode(&create_acls(&body))?,
         Body::DeleteAcls(body) => call.encode(&delete_acls(&body))?,
-        Body::DescribeLogDirs(_) => {
-            extended::encode(version, correlation_id, &describe_log_dirs(version), &[])?
-        }
+        Body::DescribeLogDirs(_) => call.encode(&describe_log_dirs(version))?,
         Body::ElectLeaders(body) => call.encode(&elect_leaders(version, body))?,
         Body::AlterPartitionReassignments(_) => call
             .encode(&m::AlterPartitionReassignmentsResponse::default().with_error_code(CLUSTER))?,

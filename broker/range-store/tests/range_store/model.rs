@@ -3,7 +3,7 @@
 use crate::cluster::{Cluster, Pairs, collect};
 use raftline_range_store::{Batch, Error, KeyRange, Options, RangeStore};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::collections::{BTreeMap, BTreeSet};
 
 #[tokio::test(flavor = "multi_thread")]

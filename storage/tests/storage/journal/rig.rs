@@ -10,7 +10,7 @@ use raftline_storage::{
     Disk, LapLimits, Log, OpenError, SharedJournal, SimDisk, SyncSet, SyncTicket, TailLimits,
     log_dir,
 };
-use rand::Rng;
+use rand::RngExt;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -6,7 +6,7 @@ use crate::common::{GROUP, contents, options, random, sync};
 use raftline_proto::entry::{EntryHeader, EntryKind};
 use raftline_proto::ids::{EntryId, GroupId, Index, Offset, Position, Term};
 use raftline_storage::{Disk, DiskFile, LapLimits, Log, RealDisk, TailBudget, TailLimits};
-use rand::Rng;
+use rand::RngExt;
 
 /// Returns limits under which small appends may hold `small_bytes` in total.
 pub fn limits(small_bytes: u64, direct_bytes_min: u64) -> TailLimits {

@@ -7,7 +7,7 @@ use crate::support::clock;
 use bytes::Bytes;
 use clap::ValueEnum;
 use raftline_client::{DeliveryError, Producer, Record, Ticket};
-use rand::{Rng, RngCore};
+use rand::{Rng, RngExt};
 use std::collections::HashMap;
 use std::ops::RangeInclusive;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -9,7 +9,7 @@ use raftline_proto::ids::NodeId;
 use raftline_wait::eventually;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 use std::fs;

@@ -5,7 +5,7 @@ use super::*;
 use raftline_shard::types::Precondition;
 use raftline_shard::types::{Durability, ProduceRequest};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 /// Returns a produce event with `records` records of 100 bytes.
 pub(super) fn produce(records: u32) -> Event<Payload> {

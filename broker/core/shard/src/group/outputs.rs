@@ -215,7 +215,7 @@ impl Group {
         entries: &[EntryInfo],
         turn: &mut Turn<'_, P>,
     ) -> bool {
-        let mut plain = SmallVec::<[Entry; 2]>::new();
+        let mut plain = SmallVec::<Entry, 2>::new();
         for entry in entries {
             plain.push(plain_entry(entry));
         }
@@ -390,7 +390,7 @@ impl Group {
 
         let (skipped, taken) = entries.split_at(skip.min(entries.len()));
         let skip_bytes = skipped.iter().map(|entry| entry.header.entry_bytes()).sum();
-        let mut entries = SmallVec::<[EntryHeader; 1]>::new();
+        let mut entries = SmallVec::<EntryHeader, 1>::new();
         for entry in taken {
             if let Err(error) = self.tail.push(entry) {
                 return KindNotice::Failed(error.into());

@@ -69,7 +69,7 @@ impl<'a> RaftStatus<'a> {
     }
 
     /// Returns the replicas known to have fsynced `index`. Exact only on the leader.
-    pub fn durable_on(&self, index: Index) -> SmallVec<[NodeId; 4]> {
+    pub fn durable_on(&self, index: Index) -> SmallVec<NodeId, 4> {
         let mut nodes = SmallVec::new();
         if self.durable >= index {
             nodes.push(self.node);

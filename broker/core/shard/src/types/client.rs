@@ -222,7 +222,7 @@ pub struct Produced {
     /// The term of the entry that holds the batch.
     pub term: Term,
     /// The replicas that are known to have fsynced the batch.
-    pub durable_on: SmallVec<[NodeId; 4]>,
+    pub durable_on: SmallVec<NodeId, 4>,
     /// True if the batch was an idempotent producer's retry, and was already in the log.
     pub duplicate: bool,
 }

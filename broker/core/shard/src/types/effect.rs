@@ -76,7 +76,7 @@ pub enum Effect<P> {
     Accept {
         group: GroupId,
         /// The headers of the entries to append.
-        entries: SmallVec<[EntryHeader; 1]>,
+        entries: SmallVec<EntryHeader, 1>,
         /// The number of bytes to skip in `payload` before the first entry to append.
         skip_bytes: u64,
         /// The encoded entries.

@@ -1,6 +1,5 @@
 //! Decodes the requests that lack a field of their base version. Each has passed the precheck.
 
-use crate::extended::requests::{list, optional_list};
 use crate::wire::{Input, WireError};
 use kafka_protocol::messages as m;
 use kafka_protocol::messages::create_acls_request::AclCreation;
@@ -96,3 +95,29 @@ pub(crate) fn describe_configs(
 
 /// The pattern type of an ACL that names one resource.
 const LITERAL: i8 = 3;
+
+/// Reads an array that must not be null.
+fn list<T>(
+    input: &mut Input<'_>,
+    fields: impl FnMut(&mut Input<'_>) -> Result<T, WireError>,
+) -> Result<Vec<T>, WireError> {
+    optional_list(input, fields)?.ok_or(WireError::Size { found: -1 })
+}
+
+/// Reads a nullable array of structures. It allocates exactly what the precheck has counted.
+fn optional_list<T>(
+    input: &mut Input<'_>,
+    mut fields: impl FnMut(&mut Input<'_>) -> Result<T, WireError>,
+) -> Result<Option<Vec<T>>, WireError> {
+    let Some(count) = input.optional_count(1)? else {
+        return Ok(None);
+    };
+
+    let mut structures = Vec::with_capacity(count);
+    for _ in 0..count {
+        structures.push(fields(input)?);
+        input.skip_tags()?;
+    }
+
+    Ok(Some(structures))
+}

@@ -1,6 +1,5 @@
 //! Encodes the response bodies whose layout differs from their base version's.
 
-use crate::extended::responses::list;
 use crate::wire::FrameWriter;
 use bytes::BufMut;
 use kafka_protocol::messages as m;
@@ -92,3 +91,16 @@ pub(crate) fn describe_configs(
 
 /// The source of a config that has its built-in value.
 const DEFAULT_CONFIG: i8 = 5;
+
+/// Writes an array of structures.
+fn list<T>(
+    output: &mut FrameWriter,
+    structures: &[T],
+    mut fields: impl FnMut(&mut FrameWriter, &T),
+) {
+    output.size(Some(structures.len()));
+    for structure in structures {
+        fields(output, structure);
+        output.no_tags();
+    }
+}

@@ -4,7 +4,6 @@ use bytes::{Buf, Bytes};
 use kafka_protocol::messages as m;
 use kafka_protocol::protocol::{Decodable, Encodable, Message, StrBytes};
 use raftline_kafka::api::Api;
-use raftline_kafka::extended::{self, ExtendedResponse};
 use raftline_kafka::messages::{EncodeError, Response, encode};
 
 /// Decodes the response to correlation id 7, as a client of `version` would.
@@ -53,23 +52,6 @@ fn check<A: Response + Message + Decodable + Default + PartialEq + core::fmt::De
     written
 }
 
-/// Checks that the extended versions of an empty response equal its base version, and returns their number.
-fn check_extended<A: ExtendedResponse + Message + Default>() -> usize {
-    let mut answer = A::default();
-    answer.set_throttle_time(5);
-
-    let base = A::VERSIONS.max;
-    let versions = base + 1..=A::API.last_version();
-    for version in versions.clone() {
-        assert_eq!(
-            extended::encode(version, 7, &answer, &[]),
-            encode(base, 7, &answer)
-        );
-    }
-
-    versions.count()
-}
-
 #[test]
 fn every_response_round_trips_in_every_version() {
     let mut written = 0;
@@ -104,10 +86,6 @@ fn every_response_round_trips_in_every_version() {
         ShareGroupHeartbeatResponse ShareGroupDescribeResponse
         AlterShareGroupOffsetsResponse DeleteShareGroupOffsetsResponse
     );
-
-    written += check_extended::<m::DeleteGroupsResponse>();
-    written += check_extended::<m::DescribeLogDirsResponse>();
-    written += check_extended::<m::TxnOffsetCommitResponse>();
 
     let has_shape = |api: &Api| raftline_kafka::messages::shape(*api).is_some();
     let versions =

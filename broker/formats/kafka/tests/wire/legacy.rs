@@ -4,7 +4,7 @@ use crate::support::{EVERYTHING, frame};
 use kafka_protocol::messages as m;
 use kafka_protocol::protocol::Decodable;
 use raftline_kafka::api::Api;
-use raftline_kafka::extended::base_version;
+use raftline_kafka::legacy::base_version;
 use raftline_kafka::messages::{Body, Response, encode};
 use raftline_kafka::request;
 

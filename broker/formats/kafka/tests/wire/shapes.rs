@@ -6,7 +6,7 @@ use expect_test::expect;
 use kafka_protocol::protocol::Encodable;
 use proptest::prelude::*;
 use raftline_kafka::api::Api;
-use raftline_kafka::extended::base_version;
+use raftline_kafka::legacy::base_version;
 use raftline_kafka::limits::{BODY_BYTES_MAX, DECODED_BYTES_MAX, REQUEST_TAGS_MAX};
 use raftline_kafka::messages::{Body, DecodeError, cost};
 use raftline_kafka::precheck::{PrecheckError, Shape};
@@ -33,7 +33,6 @@ fn encode(body: &Body, version: i16) -> Bytes {
         ($($api:ident)+) => {
             match body {
                 $(Body::$api(message) => message.encode(&mut output, version),)+
-                Body::TxnOffsetCommit(request) => request.message.encode(&mut output, version),
                 other => panic!("{other:?} has no shape, or is missing in this list"),
             }
         };
@@ -42,7 +41,7 @@ fn encode(body: &Body, version: i16) -> Bytes {
     let encoded = encode!(
         ListOffsets Metadata OffsetCommit OffsetFetch FindCoordinator JoinGroup Heartbeat LeaveGroup SyncGroup
         DescribeGroups ListGroups
-        SaslHandshake CreateTopics DeleteTopics DeleteRecords InitProducerId
+        SaslHandshake CreateTopics DeleteTopics DeleteRecords InitProducerId TxnOffsetCommit
         AddPartitionsToTxn AddOffsetsToTxn EndTxn WriteTxnMarkers DescribeProducers DescribeTransactions ListTransactions
         OffsetForLeaderEpoch DescribeAcls CreateAcls DeleteAcls DescribeConfigs AlterConfigs DescribeLogDirs
         SaslAuthenticate CreatePartitions DeleteGroups
@@ -109,7 +108,7 @@ proptest! {
     }
 
     #[test]
-    fn extended_and_legacy_versions_decode_exactly_what_passes_the_precheck(seed in any::<u64>()) {
+    fn legacy_versions_decode_exactly_what_passes_the_precheck(seed in any::<u64>()) {
         let mut rng = Random(seed);
         let by_hand = crate::support::shaped().filter(|(api, version, _)| base_version(*api, *version) != *version);
 

@@ -22,12 +22,12 @@ use kafka_protocol::messages::{
     incremental_alter_configs_request as incremental, metadata_response,
 };
 use raftline_kafka::api::Api;
-use raftline_kafka::extended::base_version;
+use raftline_kafka::legacy::base_version;
 use raftline_kafka::uuid::Uuid;
 use std::ops::RangeInclusive;
 
 /// Returns the advertised versions of an API, or an empty range. Produce versions 0 to 2 are left out, because they are
-/// advertised but rejected. So are the versions that `extended_versions.rs` and `legacy_versions.rs` test.
+/// advertised but rejected. So are the versions that `legacy_versions.rs` tests.
 pub async fn served(connection: &mut Connection, key: ApiKey) -> RangeInclusive<i16> {
     let answer = connection.ask(0, &ApiVersionsRequest::default()).await;
     let key = key as i16;
@@ -36,7 +36,7 @@ pub async fn served(connection: &mut Connection, key: ApiKey) -> RangeInclusive<
     };
 
     let api = Api::from_key(key).unwrap();
-    base_version(api, line.min_version)..=base_version(api, line.max_version)
+    base_version(api, line.min_version)..=line.max_version
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,4 +1,5 @@
-//! The versions that the `kafka-protocol` crate lacks. Each test edits the bytes of the version before.
+//! The newest versions of some requests. Each test edits the bytes of the version before, so that it also checks the
+//! `kafka-protocol` crate's encoding.
 
 use crate::kafka::client::{Connection, SingleBroker, decode, frame, name, sized, text};
 use crate::kafka::topic_defaults::alter_broker;
@@ -13,14 +14,14 @@ use raftline_wait::eventually_async;
 const PLACEHOLDER: &str = "fifteen-letters";
 const UNKNOWN_ID: Uuid = Uuid::from_u128(0x0123_4567_89ab_cdef_0123_4567_89ab_cdef);
 
-/// Sends a request in the version after the crate's last one, and returns the response frame.
+/// Sends a request in its newest version, and returns the response frame.
 async fn ask_edited<R: Request>(
     connection: &mut Connection,
     request: &R,
     edit: impl FnOnce(&mut Vec<u8>),
 ) -> Bytes {
-    let mut bytes = frame(R::VERSIONS.max, 0, request)[4..].to_vec();
-    bytes[2..4].copy_from_slice(&(R::VERSIONS.max + 1).to_be_bytes());
+    let mut bytes = frame(R::VERSIONS.max - 1, 0, request)[4..].to_vec();
+    bytes[2..4].copy_from_slice(&R::VERSIONS.max.to_be_bytes());
     edit(&mut bytes);
 
     connection.send_bytes(&sized(&bytes)).await;
@@ -40,7 +41,7 @@ async fn ask_by_id<R: Request>(connection: &mut Connection, request: &R, id: Uui
     let mut response = ask_edited(connection, request, edit).await.to_vec();
 
     replace(&mut response, id.as_bytes(), &placeholder);
-    decode::<R>(R::VERSIONS.max, 0, response.into()).unwrap()
+    decode::<R>(R::VERSIONS.max - 1, 0, response.into()).unwrap()
 }
 
 /// Commits offset 7 for group `g`, and returns the error code.
@@ -87,7 +88,7 @@ async fn offsets_are_committed_and_fetched_by_topic_id() {
     // A member of a group that does not exist gets GROUP_ID_NOT_FOUND, and ILLEGAL_GENERATION before version 6.
     let of_member = in_transaction
         .clone()
-        .with_generation_id(3)
+        .with_generation_id_or_member_epoch(3)
         .with_member_id(text("m"));
     let find = m::FindCoordinatorRequest::default().with_key(text("g"));
     eventually_async("the group's coordinator", async || {

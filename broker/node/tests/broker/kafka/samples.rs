@@ -55,7 +55,7 @@ fn sample<R: Request<Response: Debug>>(request: impl Fn(i16) -> R) -> Vec<Sample
     let api = Api::from_key(R::KEY).unwrap();
     let read = |version, answer| format!("{:?}", decode::<R>(version, 0, answer).unwrap());
 
-    // The crate cannot encode the versions that `handshake.rs`, `extended_versions.rs` and `legacy_versions.rs` send by hand.
+    // The crate cannot encode the versions that `legacy_versions.rs` sends by hand.
     (api.first_version().max(R::VERSIONS.min)..=api.last_version().min(R::VERSIONS.max))
         .map(|version| Sample {
             api,

@@ -6,8 +6,8 @@ use alloc::vec;
 use alloc::vec::Vec;
 use raftline_proto::balancer::{BalancerSettings, MoveReason};
 use raftline_proto::ids::{NodeId, PartitionIndex};
-use rand::{Rng, SeedableRng};
-use rand_xoshiro::Xoshiro256PlusPlus;
+use rand::rngs::Xoshiro256PlusPlus;
+use rand::{RngExt, SeedableRng};
 
 const MEGABYTE: u64 = 1_000_000;
 
@@ -372,7 +372,7 @@ fn a_small_gain_moves_nothing_and_a_hot_partition_is_named() {
     );
 }
 
-fn skewed(random: &mut impl Rng) -> Layout {
+fn skewed(random: &mut impl RngExt) -> Layout {
     let brokers = random.random_range(3..9);
     let mut layout = round_robin(brokers * 12, brokers);
     layout.brokers.push(Broker::new(NodeId(brokers + 1)));

@@ -86,8 +86,7 @@ impl Cursor {
     }
 
     pub(super) fn encode(&self) -> Vec<u8> {
-        postcard::to_extend(self, Vec::new())
-            .expect("a vector has space, and the map knows its length")
+        postcard::to_vec(self).expect("a vector has space, and the map knows its length")
     }
 }
 

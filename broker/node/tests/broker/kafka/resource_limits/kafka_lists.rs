@@ -8,12 +8,12 @@ use crate::kafka::shares;
 use bytes::{BufMut, Bytes};
 use kafka_protocol::messages::{ShareAcknowledgeRequest, share_acknowledge_request};
 use raftline_kafka::api::Api;
-use raftline_kafka::extended::{base_version, has_offset_topic_ids};
 use raftline_kafka::limits::{
     BODY_BYTES_MAX, DECODED_BYTES_MAX, REQUEST_ELEMENTS_MAX, SHARE_ACKNOWLEDGEMENTS_MAX,
 };
 use raftline_kafka::messages;
 use raftline_kafka::precheck::{Element, Kind, Null, Shape};
+use raftline_kafka::topic_ids::has_offset_topic_ids;
 use raftline_kafka::uuid::Uuid;
 use raftline_kafka::wire::Encoding;
 
@@ -23,7 +23,7 @@ pub async fn send_all(broker: &Capped, api: Api, row: &Row) -> usize {
     let newest = api.last_version();
     let requests = match messages::shape(api) {
         // Only the older version can have long topic names.
-        Some(shape) if has_offset_topic_ids(api, newest) => [base_version(api, newest), newest]
+        Some(shape) if has_offset_topic_ids(api, newest) => [newest - 1, newest]
             .map(|version| of_shape(api, version, shape, row, topic))
             .concat(),
         Some(shape) => of_shape(api, newest, shape, row, topic),

@@ -10,7 +10,6 @@ use expect_test::expect;
 use kafka_protocol::messages::AlterUserScramCredentialsRequest;
 use kafka_protocol::messages::alter_user_scram_credentials_request::ScramCredentialDeletion;
 use prost::Message as _;
-use raftline_kafka::extended::base_version;
 use raftline_proto::access::Permission::Allow;
 use raftline_proto::{api, backup_api, link_api};
 use raftline_wait::eventually_async;
@@ -57,7 +56,7 @@ async fn changes_through_every_api_are_audited_and_clients_cannot_write_the_log(
     let mut grpc = secured.grpc();
     for sample in samples(root.topic_id("t").await)
         .iter()
-        .filter(|sample| sample.version == base_version(sample.api, sample.api.last_version()))
+        .filter(|sample| sample.version == sample.api.last_version())
     {
         sample.ask(&mut secured.connect("root").await).await;
     }
