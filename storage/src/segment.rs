@@ -205,8 +205,8 @@ impl SegmentHeader {
                 range.tombstones_before.0,
             ];
 
-            for (into, field) in rest[8..].chunks_exact_mut(8).zip(fields) {
-                into.copy_from_slice(&field.to_le_bytes());
+            for (into, field) in rest[8..].as_chunks_mut().0.iter_mut().zip(fields) {
+                *into = field.to_le_bytes();
             }
 
             let crc = crc32(&rest[4..]);

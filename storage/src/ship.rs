@@ -200,7 +200,7 @@ impl<D: Disk> Staging<D> {
             .is_some_and(|segment| segment.up_to > range.previous.index.next());
         let first_sequence = old.next_sequence + u64::from(overlaps);
 
-        for (sequence, listed) in (first_sequence..).zip(manifest.chunks_exact(24)) {
+        for (sequence, listed) in (first_sequence..).zip(manifest.as_chunks::<24>().0) {
             let segment = SealedSegment {
                 first: Index(u64_at(listed, 0)),
                 bytes: u64_at(listed, 8),

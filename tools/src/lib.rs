@@ -45,7 +45,6 @@ use tracing_subscriber::util::SubscriberInitExt as _;
 use transfers::{backup, bucket, link};
 
 /// Runs the command that the process was started with.
-#[must_use]
 pub fn run() -> ExitCode {
     if let Some(args) = broker::BrokerArgs::from_link() {
         return broker::run(args);

@@ -196,7 +196,7 @@ fn log_append_time_applies_to_every_record() {
 
     for codec in CODECS {
         let mut builder = Builder::new(codec);
-        let values = [b'a', b'b', b'c'].map(|byte| vec![byte; 200]);
+        let values = b"abc".map(|byte| vec![byte; 200]);
         for (time, value) in [5, 3, i64::MAX].into_iter().zip(&values) {
             builder
                 .push(Timestamp(time), Some(b"k"), Some(value), &[])

@@ -409,8 +409,10 @@ pub fn metadata() -> impl Strategy<Value = Vec<MetadataRecord>> {
         (any::<u64>(), btree_set(1..99_u64, 0..4)).prop_map(|(next, ends)| {
             let ends: Vec<GroupId> = ends.into_iter().map(GroupId).collect();
             let deleted = ends
-                .chunks_exact(2)
-                .map(|pair| (pair[0], pair[1]))
+                .as_chunks()
+                .0
+                .iter()
+                .map(|&[first, last]| (first, last))
                 .collect();
             MetadataRecord::Groups {
                 next: GroupId(next),

@@ -117,7 +117,7 @@ impl<'a, D: Disk> Spill<'a, D> {
                 return Err(io::ErrorKind::InvalidData.into());
             }
 
-            for item in items.chunks_exact(ITEM_BYTES) {
+            for item in items.as_chunks::<ITEM_BYTES>().0 {
                 visit(KeyHash(u64_at(item, 0), u64_at(item, 8)), u64_at(item, 16));
             }
         }

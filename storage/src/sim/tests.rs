@@ -52,7 +52,7 @@ fn unsynced_sectors_survive_in_any_combination() {
 fn sector_may_survive_in_an_intermediate_version() {
     let disk = disk();
     let file = durable_file(&disk, "a", &[b'0'; 512]);
-    for byte in [b'1', b'2', b'3'] {
+    for byte in *b"123" {
         file.write_at(&[IoSlice::new(&[byte; 512])], 0).unwrap();
     }
     let found = (0..500).map(|seed| disk.crash(seed).read(&path("a")).unwrap()[0]);

@@ -70,7 +70,6 @@ pub struct SimArgs {
 const DEFAULT_SEEDS: u64 = 1000;
 
 /// Simulates one seed or a series of seeds, and prints the result.
-#[must_use]
 pub fn run(sim: &SimArgs) -> ExitCode {
     let workload = if sim.counter {
         Workload::Counter

@@ -142,7 +142,6 @@ pub fn event(question: LogRequest, group: GroupId, now: Now) -> Result<EventBuil
 }
 
 /// Returns the shard event that appends a transaction marker to `group`.
-#[must_use]
 pub fn marker_event(write: MarkerWrite, group: GroupId, now: Now) -> EventBuilder {
     let precondition = if write.raises_epoch {
         Precondition::RaisesEpoch
@@ -154,7 +153,6 @@ pub fn marker_event(write: MarkerWrite, group: GroupId, now: Now) -> EventBuilde
 }
 
 /// Returns the shard event that appends a transaction marker to `group` if `precondition` holds.
-#[must_use]
 pub fn conditional_marker_event(
     write: MarkerWrite,
     precondition: Precondition,

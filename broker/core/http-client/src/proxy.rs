@@ -132,7 +132,7 @@ fn percent_decode(text: &str) -> Vec<u8> {
             .and_then(|digits| u8::from_str_radix(digits, 16).ok())
         {
             Some(byte) => bytes.extend([byte].into_iter().chain(part[2..].bytes())),
-            None => bytes.extend([b'%'].into_iter().chain(part.bytes())),
+            None => bytes.extend(std::iter::once(b'%').chain(part.bytes())),
         }
     }
 

@@ -222,7 +222,7 @@ impl PeerQueue {
         };
         let reserved = self
             .total_bytes
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, grow);
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, grow);
         if reserved.is_err() {
             state.dropped += 1;
             return SendOutcome::Busy;

@@ -339,7 +339,7 @@ async fn redis_keys(
             .into_iter()
             .skip(usize::from(!b"*?[]\\".contains(&byte)))
     });
-    let pattern: Vec<u8> = escaped.chain([b'*']).collect();
+    let pattern: Vec<u8> = escaped.chain(*b"*").collect();
     let cursor = if query.cursor.is_empty() {
         "0"
     } else {

@@ -171,7 +171,8 @@ impl Decoder<'_> {
                 [b'\\', b'r', ..] => ('\r', 2),
                 [b'\\', b't', ..] => ('\t', 2),
                 escapes @ [b'\\', b'u', ..] => {
-                    match char::decode_utf16(escapes.chunks_exact(6).map_while(code_unit)).next() {
+                    let units = escapes.as_chunks().0.iter().map_while(code_unit);
+                    match char::decode_utf16(units).next() {
                         Some(Ok(character)) => (character, 6 * character.len_utf16()),
                         _ => break "invalid unicode escape code",
                     }
@@ -212,7 +213,7 @@ impl Decoder<'_> {
 }
 
 /// Parses an escape of the form `\uXXXX`.
-fn code_unit(escape: &[u8]) -> Option<u16> {
+fn code_unit(escape: &[u8; 6]) -> Option<u16> {
     let digits = escape.strip_prefix(b"\\u")?;
     let unit = digits.iter().try_fold(0, |unit, digit| {
         Some(unit * 16 + char::from(*digit).to_digit(16)?)

@@ -175,7 +175,7 @@ impl Region {
         summary.epoch = page.epoch;
         summary.collections = page.collections;
         summary.cursor = page.next.filter(|_| is_verified.is_none());
-        summary.slots = Some(slots).filter(|_| is_verified == Some(true));
+        summary.slots = (is_verified == Some(true)).then_some(slots);
 
         if summary.cursor.is_none() && summary.slots.is_none() {
             self.db.split_restart = Some(match is_verified {

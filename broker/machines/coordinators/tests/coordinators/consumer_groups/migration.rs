@@ -78,8 +78,10 @@ fn assignment(partitions: &Partitions) -> Vec<u8> {
 fn read(assignment: &[u8]) -> Partitions {
     let numbers = |bytes: &[u8]| -> Vec<i32> {
         bytes
-            .chunks_exact(4)
-            .map(|four| i32::from_be_bytes(four.try_into().expect("small")))
+            .as_chunks()
+            .0
+            .iter()
+            .map(|four| i32::from_be_bytes(*four))
             .collect()
     };
 
