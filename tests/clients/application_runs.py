@@ -9,7 +9,7 @@ import sys
 from collections.abc import Callable, Sequence
 from typing import Any
 
-from harness import TARGET, checked, needs_program, one_at_a_time, wait_for
+from harness import TARGET, checked, one_at_a_time, wait_for
 
 PATIENCE_SECONDS = 60
 
@@ -39,8 +39,6 @@ def python_with(name: str, packages: Sequence[str], python: str = sys.executable
 
 
 def node_modules(packages: Sequence[str]) -> pathlib.Path:
-    needs_program("node", "nodejs")
-    needs_program("npm", "npm")
     command = ["npm", "install", "--no-audit", "--no-fund", "--ignore-scripts", *packages, "--prefix"]
 
     return cached("node", packages, lambda directory: checked("install Node packages", [*command, directory])) / "node_modules"

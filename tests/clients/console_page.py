@@ -8,7 +8,7 @@ import tempfile
 from pathlib import Path
 
 from browser import launch
-from harness import checked, needs_program
+from harness import checked
 from playwright.sync_api import expect
 
 DESKTOP, PHONE = {"width": 1400, "height": 850}, {"width": 375, "height": 800}
@@ -30,7 +30,6 @@ chromium = functools.cache(launch)
 
 @functools.cache
 def axe():
-    needs_program("npm", "npm")
     with tempfile.TemporaryDirectory() as folder:
         checked("fetch axe-core", ["npm", "install", "--silent", "--prefix", folder, "axe-core@4"])
         return (Path(folder) / "node_modules/axe-core/axe.min.js").read_text()

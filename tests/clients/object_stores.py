@@ -27,7 +27,7 @@ from collections.abc import Iterator
 from typing import Literal, Self
 from xml.etree import ElementTree
 
-from harness import TARGET, Cluster, checked, needs_program, one_at_a_time, wait_for
+from harness import TARGET, Cluster, checked, one_at_a_time, wait_for
 from secured import make_certificates
 
 PROGRAMS = TARGET.resolve() / "object-stores"
@@ -242,7 +242,6 @@ class Azurite(ObjectStore):
         folder = PROGRAMS / f"azurite-{AZURITE_VERSION}"
         program = folder / "node_modules/.bin/azurite-blob"
         if not program.exists():
-            needs_program("npm", "npm")
             checked("install Azurite", ["npm", "install", "--no-audit", "--no-fund", "--ignore-scripts", "--prefix", folder, f"azurite@{AZURITE_VERSION}"])
 
         command = [str(program), "--blobHost", "127.0.0.1", "--blobPort", str(self.port), "--silent", "--disableTelemetry", "--skipApiVersionCheck"]

@@ -11,6 +11,9 @@ runs:
       with:
         go-version: "1.27"
         cache: false
+    - uses: stCarolas/setup-maven@v5
+      with:
+        maven-version: 3.10.3
     - uses: mamba-org/setup-micromamba@v2
       with:
         init-shell: none
@@ -21,7 +24,7 @@ runs:
         apt-get update -q
 
         tools=$RUNNER_TEMP/tools
-        micromamba create --yes --quiet --prefix "$tools" --channel conda-forge "python=$(cat .python-version)" openjdk=25 maven
+        micromamba create --yes --quiet --prefix "$tools" --channel conda-forge "python=$(cat .python-version)" openjdk=25
         echo "$tools/bin" >>"$GITHUB_PATH"
 
         # GCC has a prefix of its own and the image as its sysroot, so that it finds Debian's headers and libraries.
