@@ -250,6 +250,22 @@ mod tests {
         assert_eq!(decompress(Codec::Snappy, xerial, 4), Ok(b"abcd".to_vec()));
     }
 
+    /// Releases have accepted these frames, so logs may contain them.
+    #[test]
+    fn an_lz4_frame_may_end_with_an_empty_block_or_without_its_end_mark() {
+        const EMPTY_BLOCK: &[u8] = &[0, 0, 0, 0x80];
+        const END_MARK: &[u8] = &[0; 4];
+
+        let records = text(10);
+        let packed = compress(Codec::Lz4, &records);
+        let blocks = packed.strip_suffix(END_MARK).unwrap();
+
+        for frame in [[blocks, EMPTY_BLOCK, END_MARK].concat(), blocks.to_vec()] {
+            let unpacked = decompress(Codec::Lz4, &frame, records.len());
+            assert_eq!(unpacked.as_ref(), Ok(&records));
+        }
+    }
+
     #[test]
     fn output_stops_at_the_limit() {
         // 8 MiB of zeros compress to a few kilobytes.
