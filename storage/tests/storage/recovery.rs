@@ -169,7 +169,7 @@ fn floor_separates_torn_tail_from_corruption_to_the_byte() {
 fn the_error_names_file_position_and_reason() {
     let (disk, _, floor) = half_durable();
     flip(&disk, 0, at_of(4) + 100);
-    expect![[r#"/data/groups/7/0000000000000001.segment is damaged at byte 508, in data that was already fsynced: checksum mismatch: e303a525 stored, 8f81a66c computed. Check the disk for faults. This broker repairs its replica from the other replicas, and needs no restart. If there are none, restore an intact copy of the log, and restart the broker. See "Corrupt replicas" in docs/recovery.md"#]].assert_eq(&open_error(&disk, floor).to_string());
+    expect![[r#"/data/groups/7/0000000000000001.segment is damaged at byte 508, in data that was already fsynced: checksum mismatch: 5f306541 stored, 33b26608 computed. Check the disk for faults. This broker repairs its replica from the other replicas, and needs no restart. If there are none, restore an intact copy of the log, and restart the broker. See "Corrupt replicas" in docs/recovery.md"#]].assert_eq(&open_error(&disk, floor).to_string());
 }
 
 #[test]

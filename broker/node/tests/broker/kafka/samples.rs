@@ -154,7 +154,11 @@ pub fn samples(id: Uuid) -> Vec<Sample> {
         }),
         sample(|_| EndTxnRequest::default().with_transactional_id(text("x").into())),
         sample(|_| crate::kafka::transactions::marker_request((0, 0), false)),
-        sample(|_| crate::kafka::transactions::offsets_request("x", (0, 0), 0)),
+        sample(|_| {
+            let mut request = crate::kafka::transactions::offsets_request("x", (0, 0), 0);
+            request.topics[0].topic_id = id;
+            request
+        }),
         sample(|_| crate::kafka::transactions::producers_request()),
         sample(|_| {
             DescribeTransactionsRequest::default().with_transactional_ids(vec![text("x").into()])
@@ -164,7 +168,9 @@ pub fn samples(id: Uuid) -> Vec<Sample> {
         sample(|_| CreateAclsRequest::default().with_creations(vec![AclCreation::default()])),
         sample(|_| DeleteAclsRequest::default().with_filters(vec![DeleteAclsFilter::default()])),
         sample(|_| {
-            let topic = OffsetCommitRequestTopic::default().with_name(topic());
+            let topic = OffsetCommitRequestTopic::default()
+                .with_name(topic())
+                .with_topic_id(id);
             let topic = topic.with_partitions(vec![OffsetCommitRequestPartition::default()]);
             OffsetCommitRequest::default()
                 .with_group_id(group())
@@ -182,6 +188,7 @@ pub fn samples(id: Uuid) -> Vec<Sample> {
             8.. => {
                 let topic = offset_fetch_request::OffsetFetchRequestTopics::default()
                     .with_name(topic())
+                    .with_topic_id(id)
                     .with_partition_indexes(vec![0]);
                 let group = OffsetFetchRequestGroup::default()
                     .with_group_id(group())
