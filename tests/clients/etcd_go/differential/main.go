@@ -11,6 +11,7 @@ import (
 	"slices"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 
@@ -30,6 +31,9 @@ type comparison struct {
 	etcd    *grpc.ClientConn
 	brokers []*grpc.ClientConn
 
+	// The revisions whose transaction wrote one key twice.
+	rewrites map[int64]bool
+
 	requests, events int
 	errors           map[string]int
 	differences      map[string]int
@@ -43,6 +47,7 @@ func main() {
 	c := comparison{
 		generator:   generator{Rand: rand.New(rand.NewPCG(*seed, 0)), revision: 1},
 		etcd:        Dial(flag.Arg(0)),
+		rewrites:    map[int64]bool{},
 		errors:      map[string]int{},
 		differences: map[string]int{},
 	}
@@ -73,6 +78,10 @@ func (c *comparison) round() {
 		if step == 0 {
 			request = &pb.WatchCreateRequest{Key: allKeys.Key, RangeEnd: allKeys.RangeEnd, PrevKv: true}
 		}
+		// When etcd compacts at such a revision, it loses the key's first event. Raftline keeps the whole revision.
+		if request.StartRevision == c.compacted && c.rewrites[c.compacted] {
+			request.StartRevision++
+		}
 		switch {
 		case step > 0 && c.percent(90):
 			c.send(c.request())
@@ -97,6 +106,7 @@ func (c *comparison) round() {
 		// The report begins at the first event that differs.
 		want, got := expected.events[id], actual.events[id]
 		c.events += len(want)
+		c.recordRewrites(want)
 		for len(want) > 0 && len(got) > 0 && proto.Equal(want[0], got[0]) {
 			want, got = want[1:], got[1:]
 		}
@@ -107,6 +117,17 @@ func (c *comparison) round() {
 	c.requireEqualKeys()
 	for c.percent(40) {
 		c.send(c.compactionRequest())
+	}
+}
+
+func (c *comparison) recordRewrites(events []*mvccpb.Event) {
+	revisions := map[string]int64{}
+	for _, event := range events {
+		key, revision := string(event.Kv.Key), event.Kv.ModRevision
+		if revisions[key] == revision {
+			c.rewrites[revision] = true
+		}
+		revisions[key] = revision
 	}
 }
 
