@@ -118,7 +118,7 @@ fn stricter_rules(before: Settings, after: Settings) -> Vec<(String, StartAt)> {
     {
         let oldest = Timestamp(wall_ms().saturating_sub(millis).max(0));
         rules.push((
-            format!("records for {} milliseconds", count(millis.unsigned_abs())),
+            format!("records for {}", counted(millis, "millisecond")),
             StartAt::Timestamp(oldest),
         ));
     }
@@ -164,4 +164,27 @@ async fn records_before(
         .zip(kept)
         .map(|((start, end), kept)| kept.min(end).get().saturating_sub(start.get()))
         .sum())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn with_retention(millis: &str) -> Settings {
+        let configs = BTreeMap::from([("retention.ms".to_owned(), millis.to_owned())]);
+        Settings::of(&configs)
+    }
+
+    #[test]
+    fn unit_of_a_shorter_retention_agrees_with_its_number() {
+        for (millis, expected) in [
+            ("1", "records for 1 millisecond"),
+            ("30", "records for 30 milliseconds"),
+        ] {
+            let rules = stricter_rules(with_retention("60000"), with_retention(millis));
+            let texts: Vec<_> = rules.iter().map(|(text, _)| text.as_str()).collect();
+
+            assert_eq!(texts, [expected]);
+        }
+    }
 }
