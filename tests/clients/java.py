@@ -111,7 +111,8 @@ class Java:
 
 
 def check_warnings(said, expected=None):
-    lines = [line for line in said.splitlines() if re.match(r"\[.*\] (WARN|ERROR) ", line)]
+    # A warning's cause may be an exception on the next line.
+    lines = re.findall(r"(?m)^\[.*\] (?:WARN|ERROR) .*(?:\n[\w.]+Exception.*)?", said)
     lines = [line for line in lines if expected is None or not expected.search(line)]
     causes = [line for line in said.splitlines() if re.match(r"(Caused by: )?[\w.]+Exception", line)]
     assert not lines, "\n".join(lines + causes)
