@@ -8,20 +8,29 @@ use tempfile::TempDir;
 
 #[test]
 fn every_call_that_makes_data_durable_is_delayed() {
+    // A Python that was built for an old C library has no flags for `os.pwritev`.
     let script = "
+RWF_DSYNC, RWF_SYNC, RWF_APPEND = 0x02, 0x04, 0x10
+libc = ctypes.CDLL(None)
+
+def write_with(flag):
+    byte = ctypes.c_char(b'x')
+    vector = (ctypes.c_size_t * 2)(ctypes.addressof(byte), 1)
+    assert libc.pwritev2(file, vector, 1, ctypes.c_long(0), flag) == 1
+
 for call in (
     lambda: os.fsync(file),
     lambda: os.fdatasync(file),
-    lambda: ctypes.CDLL(None).syncfs(file),
+    lambda: libc.syncfs(file),
     mmap.mmap(file, 1).flush,
-    lambda: os.pwritev(file, [b'x'], 0, os.RWF_DSYNC),
-    lambda: os.pwritev(file, [b'x'], 0, os.RWF_SYNC),
+    lambda: write_with(RWF_DSYNC),
+    lambda: write_with(RWF_SYNC),
     lambda: os.open('file', os.O_WRONLY | os.O_SYNC),
 ):
     start = time.monotonic()
     call()
     assert time.monotonic() - start >= 0.02
-os.pwritev(file, [b'x'], 0, os.RWF_APPEND)";
+write_with(RWF_APPEND)";
 
     let counters = run_python(slow_fsync(20.0), script);
     assert_eq!((counters.delayed, counters.synchronous_opens), (7, 1));
