@@ -49,11 +49,12 @@ pub enum BucketCommand {
 /// # Errors
 /// The brokers have no bucket, the bucket fails, or the topic does not exist.
 pub async fn run(common: &GlobalOptions, command: BucketCommand) -> anyhow::Result<ExitCode> {
-    let calls = &common.client().await?.admin().backup_calls();
+    let admin = common.client().await?.admin();
+    let calls = &admin.backup_calls();
 
     match command {
         BucketCommand::Status { topic } => {
-            status::run(common, calls, topic.unwrap_or_default()).await
+            status::run(common, &admin, topic.unwrap_or_default()).await
         }
         BucketCommand::Verify { topic, repair } => {
             let request = pb::VerifyBucketRequest {

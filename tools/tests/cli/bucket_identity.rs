@@ -233,6 +233,25 @@ fn differing_options_keep_the_most_data_until_a_setting_is_stored() {
 }
 
 #[test]
+fn the_status_names_a_wrong_bucket_before_an_upload_is_due() {
+    let (old, new) = (Bucket::new(), Bucket::new());
+    let mut broker = Broker::start_with(&old.flags());
+    broker.line("topic create plain -p 1 -c raftline.backup=true -c remote.copy.lag.ms=1h");
+    broker.line("backup create");
+    assert!(!broker.text(&["bucket", "status"], b"").contains("Warning"));
+
+    broker.kill();
+    broker.start_again(&new.flags());
+    broker.append("plain", "local");
+
+    let status = eventually_contains("waiting; see the warning below", || {
+        let output = broker.run(&["bucket", "status"], b"");
+        String::from_utf8_lossy(&output.stdout).into_owned()
+    });
+    assert!(status.contains("lacks the cluster's marker"), "{status}");
+}
+
+#[test]
 fn an_empty_bucket_is_refused_until_an_operator_adopts_it() {
     let (old, new) = (Bucket::new(), Bucket::new());
     let mut broker = Broker::start_with(&old.flags());

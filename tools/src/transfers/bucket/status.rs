@@ -3,22 +3,29 @@
 use crate::support::failure::verdict;
 use crate::support::global_options::GlobalOptions;
 use crate::support::output::{bytes, count, counted, table};
+use crate::support::snapshot::take_snapshot;
 use crate::support::units::format_millis;
-use raftline_client::{Admin, BackupCalls};
+use raftline_admin::findings::{self, Finding, FindingCode};
+use raftline_client::Admin;
 use raftline_proto::backup_api::{BucketPartition, BucketTopic, DescribeBucketRequest};
 use serde_json::{Value, json};
 use std::process::ExitCode;
 use std::time::Duration;
+use tokio::time::Instant;
 
 pub(super) async fn run(
     common: &GlobalOptions,
-    calls: &BackupCalls,
+    admin: &Admin,
     topic: String,
 ) -> anyhow::Result<ExitCode> {
     let request = DescribeBucketRequest { topic };
-    let topics = calls.describe_bucket(&request).await?.topics;
+    let topics = admin.backup_calls().describe_bucket(&request).await?.topics;
+    let warnings = bucket_warnings(admin).await;
 
-    let rows: Vec<_> = topics.iter().map(topic_row).collect();
+    let rows: Vec<_> = topics
+        .iter()
+        .map(|topic| topic_row(topic, !warnings.is_empty()))
+        .collect();
     let mut text = table(
         &[
             "TOPIC",
@@ -37,12 +44,37 @@ pub(super) async fn run(
         text += &partitions_table(&topic.partitions);
     }
 
+    for warning in &warnings {
+        text += &format!("\nWarning: {warning}\n");
+    }
+
     common.print(&text, &topics.iter().map(topic_document).collect())?;
 
     let mut partitions = topics.iter().flat_map(|topic| &topic.partitions);
     Ok(verdict(
         partitions.all(|partition| partition.error.is_empty()),
     ))
+}
+
+/// Returns the faults of the bucket that the brokers know. A partition reports one only at its next upload, which may be
+/// minutes away.
+async fn bucket_warnings(admin: &Admin) -> Vec<Finding> {
+    let Ok(snapshot) = take_snapshot(admin, Instant::now() + WARNINGS_WAIT).await else {
+        return Vec::new();
+    };
+
+    let mut warnings = Vec::new();
+    for status in snapshot.nodes.values().flatten() {
+        warnings.extend(findings::of_broker(&status.to_message()).warnings);
+    }
+
+    warnings.retain(|warning| {
+        matches!(
+            warning.code,
+            FindingCode::BucketFailing | FindingCode::BucketMissing
+        )
+    });
+    warnings
 }
 
 /// Returns a topic's uploaded partitions, as an addition to another command's output. The list is empty without a
@@ -124,7 +156,7 @@ fn topic_document(topic: &BucketTopic) -> Value {
     })
 }
 
-fn topic_row(topic: &BucketTopic) -> Vec<String> {
+fn topic_row(topic: &BucketTopic, has_warnings: bool) -> Vec<String> {
     let sum = |value: fn(&BucketPartition) -> u64| topic.partitions.iter().map(value).sum::<u64>();
     let waiting = sum(|partition| {
         partition
@@ -149,10 +181,12 @@ fn topic_row(topic: &BucketTopic) -> Vec<String> {
             "copying {} from the original cluster",
             counted(inherited, "object")
         )
-    } else if topic.not_uploaded.is_empty() {
-        "ok".to_owned()
-    } else {
+    } else if !topic.not_uploaded.is_empty() {
         topic.not_uploaded.clone()
+    } else if has_warnings && waiting > 0 {
+        "waiting; see the warning below".to_owned()
+    } else {
+        "ok".to_owned()
     };
 
     let figures = match lag_ms {
@@ -176,3 +210,6 @@ fn lag_text(ms: u64) -> String {
         seconds => format_millis(seconds * 1000),
     }
 }
+
+/// The time for which `bucket status` waits for a broker's warnings.
+const WARNINGS_WAIT: Duration = Duration::from_secs(2);
