@@ -7,21 +7,27 @@ use std::collections::HashMap;
 
 /// The histories of the groups that this broker coordinates, by name.
 #[derive(Default)]
-pub(super) struct GroupHistories(HashMap<String, GroupHistory>);
+pub(super) struct GroupHistories {
+    by_name: HashMap<String, GroupHistory>,
+    /// The time of the last measurement, in seconds.
+    time: i64,
+}
 
 impl GroupHistories {
     /// Adds a sample for each measured group, and forgets the groups that are no longer listed.
     pub(super) fn record(&mut self, time: i64, listed: &[GroupListing], lags: &[GroupLag<'_>]) {
-        let mut earlier = std::mem::take(&mut self.0);
+        self.time = time;
+
+        let mut earlier = std::mem::take(&mut self.by_name);
         for listing in listed {
             let mut history = earlier.remove(&listing.group).unwrap_or_default();
             history.group.clone_from(&listing.group);
             history.members = listing.members;
-            self.0.insert(listing.group.clone(), history);
+            self.by_name.insert(listing.group.clone(), history);
         }
 
         for measured in lags {
-            let Some(history) = self.0.get_mut(measured.group) else {
+            let Some(history) = self.by_name.get_mut(measured.group) else {
                 continue;
             };
 
@@ -40,12 +46,17 @@ impl GroupHistories {
     /// Returns one group's history. Without a name, returns the recent samples of every group that lags.
     pub(super) fn select(&self, name: Option<&str>) -> Vec<GroupHistory> {
         if let Some(name) = name {
-            return self.0.get(name).into_iter().cloned().collect();
+            return self.by_name.get(name).into_iter().cloned().collect();
         }
 
+        // A group that has lost its offsets, such as with a deleted topic, stays listed but gets no more samples.
+        let is_lagging = |sample: &GroupSample| {
+            sample.lag > 0 && self.time - sample.time <= SAMPLE_AGE_MAX_SECONDS
+        };
+
         let mut lagging = Vec::new();
-        for history in self.0.values() {
-            if history.samples.last().is_some_and(|sample| sample.lag > 0) {
+        for history in self.by_name.values() {
+            if history.samples.last().is_some_and(is_lagging) {
                 let first = history.samples.len().saturating_sub(RECENT_SAMPLES_MAX);
                 lagging.push(GroupHistory {
                     group: history.group.clone(),
@@ -64,6 +75,8 @@ impl GroupHistories {
 const SAMPLES_MAX: usize = 360;
 /// The number of samples that span two minutes.
 const RECENT_SAMPLES_MAX: usize = 13;
+/// The age up to which a sample stands for a group's current lag. It allows for two failed measurements.
+const SAMPLE_AGE_MAX_SECONDS: i64 = 20;
 
 #[cfg(test)]
 mod tests {
@@ -104,6 +117,19 @@ mod tests {
         assert_eq!(lagging.len(), 1);
         assert_eq!(lagging[0].group, "slow");
         assert!(lagging[0].samples.iter().map(|it| it.time).eq(387..400));
+    }
+
+    #[test]
+    fn a_group_that_is_no_longer_measured_stops_lagging() {
+        let listed = [listing("slow")];
+        let mut histories = GroupHistories::default();
+        histories.record(10, &listed, &[measured("slow", 5)]);
+
+        histories.record(30, &listed, &[]);
+        assert_eq!(histories.select(None).len(), 1);
+
+        histories.record(40, &listed, &[]);
+        assert!(histories.select(None).is_empty());
     }
 
     #[test]
