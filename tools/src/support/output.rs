@@ -1,6 +1,6 @@
 //! Output helpers: JSON documents, text that is safe for a terminal, tables, and number formats.
 
-pub use raftline_admin::findings::wording::{brokers, bytes, nodes, printable};
+pub use raftline_admin::findings::wording::{brokers, bytes, duration, nodes, printable};
 
 use crate::support::escape;
 use comfy_table::{CellAlignment, ContentArrangement, Table, presets};

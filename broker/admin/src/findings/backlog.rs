@@ -103,8 +103,9 @@ impl fmt::Display for Backlog {
         self.seconds_left().map_or(Ok(()), |seconds| {
             write!(
                 formatter,
-                " at {}/s, about {seconds} s remaining",
-                wording::bytes(self.bytes_per_second)
+                " at {}/s, about {} remaining",
+                wording::bytes(self.bytes_per_second),
+                wording::duration(seconds)
             )
         })
     }

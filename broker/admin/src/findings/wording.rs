@@ -1,4 +1,4 @@
-//! The formats of sizes, brokers and partitions in findings. The CLI's other output uses them too.
+//! The formats of sizes, durations, brokers and partitions in findings. The CLI's other output uses them too.
 
 /// The maximum number of partitions that one message names.
 const PARTITIONS_NAMED_MAX: usize = 3;
@@ -6,6 +6,15 @@ const PARTITIONS_NAMED_MAX: usize = 3;
 /// Formats a size with a suitable binary unit.
 pub fn bytes(bytes: u64) -> String {
     bytesize::ByteSize(bytes).to_string()
+}
+
+/// Formats an estimated duration in seconds, minutes or hours, and rounds it up.
+pub fn duration(seconds: u64) -> String {
+    match seconds {
+        ..120 => format!("{seconds} s"),
+        120..7200 => format!("{} minutes", seconds.div_ceil(60)),
+        7200.. => format!("{} hours", seconds.div_ceil(3600)),
+    }
 }
 
 /// Formats node ids as a comma-separated list, or a dash if there are none.

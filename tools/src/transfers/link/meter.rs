@@ -6,6 +6,7 @@ use crate::support::snapshot::ClusterSnapshot;
 use raftline_proto::link_api::{LinkedPartition, LinkedTopic, TopicPhase};
 use serde_json::{Value, json};
 use std::collections::HashMap;
+use std::num::NonZeroU64;
 use std::time::Duration;
 
 /// The history from which successive readings get their rate.
@@ -31,6 +32,8 @@ pub(super) struct Reading {
     left_bytes: u64,
     /// Zero in the first reading.
     bytes_per_second: u64,
+    /// The link's limit in bytes per second.
+    rate_limit: Option<NonZeroU64>,
 }
 
 /// The size of one replica of a partition, or a sum of such sizes.
@@ -100,6 +103,16 @@ impl Meter {
 }
 
 impl Reading {
+    /// Applies the link's rate limit. A limited link copies in bursts, so a short measurement sees far more, or nothing.
+    pub(super) fn with_rate_limit(mut self, bytes_per_second: Option<u64>) -> Self {
+        self.rate_limit = bytes_per_second.and_then(NonZeroU64::new);
+        if let Some(limit) = self.rate_limit {
+            self.bytes_per_second = self.bytes_per_second.min(limit.get());
+        }
+
+        self
+    }
+
     /// Describes the progress in one line, which is empty if no topic is being copied.
     pub(super) fn text(&self) -> String {
         if self.partitions == 0 {
@@ -113,6 +126,13 @@ impl Reading {
             parts.push(format!("{bytes} copied{}", backlog_suffix(self.backlog())));
         } else if self.lag > 0 {
             parts.push(format!("{} left to copy", counted(self.lag, "offset")));
+        }
+        if let Some(limit) = self.rate_limit
+            && self.bytes_per_second == 0
+            && self.left_bytes >= limit.get()
+        {
+            let time = output::duration(self.left_bytes / limit);
+            parts.push(format!("about {time} remaining at the rate limit"));
         }
         if self.unknown_partitions > 0 {
             let partitions = counted(self.unknown_partitions, "partition");
@@ -248,6 +268,25 @@ mod tests {
 
         let last = read(&mut meter, &[(1100, Some(1100))], 4);
         assert_eq!(last.text(), "100%, 100.0 MiB copied");
+    }
+
+    #[test]
+    fn the_rate_limit_bounds_a_burst_and_stands_in_during_a_pause() {
+        let limit = Some(10 << 10);
+        let mut meter = Meter::default();
+        read(&mut meter, &[(1020, Some(1100))], 0);
+
+        let pause = read(&mut meter, &[(1020, Some(1100))], 1).with_rate_limit(limit);
+        assert_eq!(
+            pause.text(),
+            "20%, 20.0 MiB copied (80.0 MiB left to copy), about 3 hours remaining at the rate limit"
+        );
+
+        let burst = read(&mut meter, &[(1090, Some(1100))], 2).with_rate_limit(limit);
+        assert_eq!(
+            burst.text(),
+            "90%, 90.0 MiB copied (10.0 MiB left to copy at 10.0 KiB/s, about 18 minutes remaining)"
+        );
     }
 
     #[test]

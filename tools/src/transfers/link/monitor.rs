@@ -122,8 +122,12 @@ impl<'a> Monitor<'a> {
             let snapshot = take_snapshot(self.admin, Instant::now() + SIZES_WAIT).await;
             let logs = snapshot.as_ref().map(meter::logs_of).unwrap_or_default();
 
+            let spec = described.link.as_ref().and_then(|link| link.spec.as_ref());
+            let rate_limit = spec.and_then(|spec| spec.bytes_per_second);
+            let reading = self.meter.read(&described.topics, &logs, now);
+
             Ok(Observation {
-                reading: self.meter.read(&described.topics, &logs, now),
+                reading: reading.with_rate_limit(rate_limit),
                 described,
                 elapsed,
             })
