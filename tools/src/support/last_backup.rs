@@ -11,7 +11,9 @@ pub(crate) enum LastBackup {
     Found(BackupDescription),
     /// The cluster has no bucket, or no backup yet.
     Missing,
-    /// The user lacks `describe` on the cluster, or the bucket is slow or failing.
+    /// The request failed with this message: the user lacks `describe` on the cluster, or the bucket is failing.
+    Failed(String),
+    /// The answer is late, or the topic is unknown.
     Unknown,
 }
 
@@ -24,7 +26,8 @@ impl LastBackup {
         match timeout(common.timeout() / 4, calls.describe_backup(&request)).await {
             Ok(Ok(response)) => response.backup.map_or(Self::Unknown, Self::Found),
             Ok(Err(BackupCallError::Disabled(_) | BackupCallError::NotFound(_))) => Self::Missing,
-            Ok(Err(_)) | Err(_) => Self::Unknown,
+            Ok(Err(error)) => Self::Failed(error.to_string()),
+            Err(_) => Self::Unknown,
         }
     }
 
@@ -33,6 +36,7 @@ impl LastBackup {
         let backup = match self {
             Self::Found(backup) => backup,
             Self::Missing => return "The cluster has no backup.".to_owned(),
+            Self::Failed(cause) => return format!("The backups could not be checked: {cause}."),
             Self::Unknown => return "The backups could not be checked.".to_owned(),
         };
 

@@ -1,6 +1,7 @@
 //! Tests the CLI on a terminal: it escapes text from clients, and asks before it deletes or writes.
 
 use crate::common::Broker;
+use crate::common::bucket::Bucket;
 use crate::wording::assert_wording;
 use raftline_wait::eventually;
 use std::io::Write as _;
@@ -260,6 +261,20 @@ fn deleting_a_topic_shows_its_records_and_its_backup() {
     for name in ["saved", "other", "third"] {
         broker.failure(&["topic", "describe", name], b"", "unknown_topic");
     }
+}
+
+#[test]
+fn the_question_says_why_the_backups_could_not_be_checked() {
+    let (old, new) = (Bucket::new(), Bucket::new());
+    let mut broker = Broker::start_with(&old.flags());
+    run(&broker, "topic create saved -p 1 -c raftline.backup=true");
+    run(&broker, "backup create");
+
+    broker.kill();
+    broker.start_again(&new.flags());
+    broker.append("saved", "newest");
+
+    assert_asks(&broker, "topic delete saved", "lacks the cluster's marker");
 }
 
 #[test]

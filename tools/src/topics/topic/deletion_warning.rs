@@ -5,6 +5,7 @@ use crate::support::global_options::GlobalOptions;
 use crate::support::last_backup;
 use crate::support::output::{count, counted};
 use crate::support::partitions::offset_ranges;
+use crate::support::units::format_millis;
 use raftline_client::descriptions::TopicDescription;
 use raftline_client::{Admin, PartitionIndex, StartAt, Timestamp, TopicPartition};
 use raftline_proto::limits::FUTURE_MS_MAX;
@@ -117,10 +118,12 @@ fn stricter_rules(before: Settings, after: Settings) -> Vec<(String, StartAt)> {
         && before.retention_ms.is_none_or(|old| millis < old)
     {
         let oldest = Timestamp(wall_ms().saturating_sub(millis).max(0));
-        rules.push((
-            format!("records for {}", counted(millis, "millisecond")),
-            StartAt::Timestamp(oldest),
-        ));
+        // Someone who writes `retention.ms=30` may mean days, so that unit is spelled out.
+        let time = match u64::try_from(millis) {
+            Ok(millis @ 1000..) => format_millis(millis),
+            _ => counted(millis, "millisecond"),
+        };
+        rules.push((format!("records for {time}"), StartAt::Timestamp(oldest)));
     }
 
     if let Some(bytes) = after.retention_bytes
@@ -176,12 +179,13 @@ mod tests {
     }
 
     #[test]
-    fn unit_of_a_shorter_retention_agrees_with_its_number() {
+    fn a_shorter_retention_has_a_suitable_unit() {
         for (millis, expected) in [
             ("1", "records for 1 millisecond"),
             ("30", "records for 30 milliseconds"),
+            ("3600000", "records for 1h"),
         ] {
-            let rules = stricter_rules(with_retention("60000"), with_retention(millis));
+            let rules = stricter_rules(with_retention("-1"), with_retention(millis));
             let texts: Vec<_> = rules.iter().map(|(text, _)| text.as_str()).collect();
 
             assert_eq!(texts, [expected]);
