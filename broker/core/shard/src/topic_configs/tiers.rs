@@ -57,7 +57,7 @@ impl fmt::Display for Exclusion {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str(match self {
             Self::NotSelected => {
-                "the topic is not uploaded: set raftline.backup=true, or start the brokers with --backup-all-topics"
+                "the topic is not uploaded: set raftline.backup=true, or run `raftline backup configure --all-topics true`"
             }
             Self::OptedOut => "the topic has raftline.backup=false",
             Self::CopyDisabled => "the topic has remote.log.copy.disable=true",
