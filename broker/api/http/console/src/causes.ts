@@ -17,10 +17,9 @@ export interface Cause {
 export function causesOf(findings: OverviewFinding[]): Cause[] {
   const groups = new Map<string, [OverviewFinding, ...OverviewFinding[]]>();
 
-  // A failing bucket also makes uploads lag, and cannot be verified. Those findings follow its own.
-  const isEffect = (it: OverviewFinding) =>
-    ["bucket_unverified", "upload_lagging"].includes(it.code) && findings.some(({ code }) => code === "bucket_failing");
-  const effects = findings.filter(isEffect).map((it) => ({ ...it, code: "bucket_failing" }));
+  // The findings about a failure's effects follow the failure's own.
+  const isEffect = (it: OverviewFinding) => findings.some(({ code, link }) => code === FAILURES[it.code] && link === it.link);
+  const effects = findings.filter(isEffect).map((it) => ({ ...it, code: FAILURES[it.code]! }));
 
   for (const finding of [...findings.filter((it) => !isEffect(it)), ...effects]) {
     // `broker_warning` stands for every cause that has no code of its own.
@@ -91,6 +90,13 @@ const textOf = ({ message, broker }: OverviewFinding) => message.replace(new Reg
 
 const distinct = <Value>(values: (Value | null)[]) => [...new Set(values)].filter((it) => it != null);
 
+/** The failure that explains a finding, by the finding's code. */
+const FAILURES: Record<string, string> = {
+  bucket_unverified: "bucket_failing",
+  link_lagging: "link_failing",
+  upload_lagging: "bucket_failing",
+};
+
 const CODES_BY_SECTION: Record<string, string[]> = {
   backups: ["backup_damaged", "backup_old"],
   bucket: ["bucket_failing", "bucket_missing", "bucket_unverified", "inherited_objects", "upload_lagging"],
@@ -110,7 +116,7 @@ const TITLES: Record<string, string> = {
   broker_not_ready: "A broker is not ready",
   broker_warning: "A broker reports a warning",
   bucket_failing: "The bucket is failing",
-  bucket_missing: "A broker lacks the bucket",
+  bucket_missing: "The bucket is missing",
   bucket_unverified: "The bucket is not verified",
   clock_skew: "A clock is wrong",
   connection_limit: "Connections are rejected",

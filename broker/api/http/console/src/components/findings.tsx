@@ -5,7 +5,7 @@ import { type Cause, causesOf } from "../causes";
 import { plural } from "../format";
 import type { ClusterOverview } from "../types";
 import { Icon } from "./icons";
-import { href } from "./parts";
+import { href, withCode } from "./parts";
 import { Verdict } from "./verdict";
 
 export function CauseList({ causes }: { causes: Cause[] }) {
@@ -63,12 +63,6 @@ function Messages({ messages: [first = "", ...others] }: Cause) {
 }
 
 /** A broker's message, with its commands as code. */
-export const Message = ({ text }: { text: string }) => (
-  <p>
-    {sentenceOf(text)
-      .split(/`([^`]+)`/)
-      .map((piece, nth) => (nth % 2 ? <code>{piece}</code> : piece))}
-  </p>
-);
+export const Message = ({ text }: { text: string }) => <p>{withCode(sentenceOf(text))}</p>;
 
 const brokersOf = ({ brokers }: Cause) => brokers.length > 0 && `Broker${brokers.length > 1 ? "s" : ""} ${brokers.join(", ")}`;

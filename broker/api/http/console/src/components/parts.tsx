@@ -34,10 +34,13 @@ export const Badge = ({ kind, children }: Parent & { kind?: "good" | "warn" | "b
 
 export const Note = ({ children }: Parent) => <p class="note">{children}</p>;
 
+/** Shows the commands and names that a message has in backticks as code. */
+export const withCode = (text: string) => text.split(/`([^`]+)`/).map((piece, nth) => (nth % 2 ? <code>{piece}</code> : piece));
+
 export const Problem = ({ text }: { text?: string }) =>
   text ? (
     <p class="note bad" role="alert">
-      {text}
+      {withCode(text)}
     </p>
   ) : null;
 

@@ -3,7 +3,7 @@
 import { send, session, useView } from "../api";
 import { Message, SectionFindings } from "../components/findings";
 import { type Closable, Dialog, Opener, useClosing } from "../components/forms";
-import { Badge, Facts, Heading, LinkTo, type PageProps, Problem, ZonedTime } from "../components/parts";
+import { Badge, Facts, Heading, LinkTo, type PageProps, Problem, withCode, ZonedTime } from "../components/parts";
 import { List } from "../components/table";
 import { Verdict } from "../components/verdict";
 import { ago, count, duration, plural } from "../format";
@@ -103,7 +103,7 @@ function State({ now, consistent_at, problem, failure, interval_ms, retention_ms
           "Last failure": failedAt == null ? "none known" : ago(failedAt, now),
           Schedule: interval_ms ? `every ${duration(interval_ms)}` : "on request",
           "Kept for": duration(retention_ms),
-          ...(cause && cause !== problem && { "Cause of the last failure": <small>{cause}</small> }),
+          ...(cause && cause !== problem && { "Cause of the last failure": <small>{withCode(cause)}</small> }),
         }}
       />
     </>
