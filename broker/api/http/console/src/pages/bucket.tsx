@@ -43,5 +43,5 @@ const Summary = ({ url, size }: Partial<BucketFacts>) => (
 function UploadState({ error, not_uploaded, waiting }: UploadRow) {
   if (error) return <Badge kind="warn">failing</Badge>;
   if (not_uploaded) return <Badge>not uploaded</Badge>;
-  return waiting ? <Badge kind="info">uploading</Badge> : <Badge kind="good">up to date</Badge>;
+  return waiting ? <Badge kind="info">waiting</Badge> : <Badge kind="good">up to date</Badge>;
 }
