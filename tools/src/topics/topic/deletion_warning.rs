@@ -118,7 +118,7 @@ fn stricter_rules(before: Settings, after: Settings) -> Vec<(String, StartAt)> {
         && before.retention_ms.is_none_or(|old| millis < old)
     {
         let oldest = Timestamp(wall_ms().saturating_sub(millis).max(0));
-        // Someone who writes `retention.ms=30` may mean days, so that unit is spelled out.
+        // A user may mean `retention.ms=30` as 30 days, so the warning spells out "milliseconds".
         let time = match u64::try_from(millis) {
             Ok(millis @ 1000..) => format_millis(millis),
             _ => counted(millis, "millisecond"),
