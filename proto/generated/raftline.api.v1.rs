@@ -1740,6 +1740,9 @@ pub struct ListAclsReply {
     /// Whether the responding broker reads users' groups from OAuth tokens, so that `Group:NAME` ACLs can match.
     #[prost(bool, tag = "4")]
     pub reads_groups: bool,
+    /// Whether the responding broker runs with `--acls off`, and therefore refuses new ACLs.
+    #[prost(bool, tag = "5")]
+    pub disabled: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct AlterAclsRequest {
@@ -1769,6 +1772,7 @@ pub struct TestAclRequest {
 pub struct TestAclReply {
     #[prost(message, optional, tag = "1")]
     pub error: ::core::option::Option<Error>,
+    /// Whether the responding broker would serve the request. Always true unless it enforces ACLs.
     #[prost(bool, tag = "2")]
     pub allowed: bool,
     /// A human-readable explanation.

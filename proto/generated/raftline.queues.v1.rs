@@ -186,6 +186,9 @@ pub struct ListShareGroupsReply {
     pub error: ::core::option::Option<crate::api::Error>,
     #[prost(message, repeated, tag = "2")]
     pub groups: ::prost::alloc::vec::Vec<ShareGroupListing>,
+    /// The ids that have group configs, including those of consumer groups and of groups that do not exist yet.
+    #[prost(string, repeated, tag = "3")]
+    pub configured: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ShareGroupListing {

@@ -105,13 +105,14 @@ impl Admin {
             acls,
             enforced: reply.enforced,
             reads_groups: reply.reads_groups,
+            disabled: reply.disabled,
         })
     }
 
     /// Creates and deletes ACLs atomically, up to 1,000 per call.
     ///
     /// # Errors
-    /// The client lacks permission to alter the cluster.
+    /// The client lacks permission to alter the cluster, or creates an ACL on a broker with `--acls off`.
     pub async fn alter_acls(&self, create: &[Acl], delete: &[Acl]) -> Result<(), AdminError> {
         let [create, delete] =
             [create, delete].map(|acls| acls.iter().map(api::Acl::from).collect());

@@ -21,9 +21,11 @@ pub struct AclListing {
     pub enforced: bool,
     /// Whether the responding broker reads users' groups from OAuth tokens, so that `Group:NAME` ACLs can match.
     pub reads_groups: bool,
+    /// Whether the responding broker runs with `--acls off`, and therefore refuses new ACLs.
+    pub disabled: bool,
 }
 
-/// The result of testing an operation against the ACLs. It is computed even if the broker does not enforce ACLs.
+/// The result of testing an operation against the ACLs. A broker that does not enforce them allows everything.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct AclVerdict {

@@ -82,7 +82,7 @@ def other_sizes() -> None:
         source.ok("topic create linked")
         source.produce("linked", "early")
 
-        with BucketSite(3) as old:
+        with BucketSite(3).with_flags({"acls": "log"}) as old:
             fill(old)
             Link(source, old).wait_for_copy("linked")
             old.ok(f"topic alter linked {BACKED_UP}")

@@ -87,7 +87,7 @@ const DENIED: u8 = 10;
 pub async fn run(common: &GlobalOptions, command: AclCommand) -> anyhow::Result<ExitCode> {
     let admin = common.client().await?.admin();
     let listed = admin.acls().await?;
-    if !listed.enforced {
+    if !listed.enforced && !matches!(command, AclCommand::Test { .. }) {
         let _ = writeln!(
             std::io::stderr(),
             "note: ACLs are not enforced until the brokers run with --acls enforce"

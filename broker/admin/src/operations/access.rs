@@ -97,6 +97,7 @@ pub(crate) async fn list_acls(
     Ok(pb::ListAclsReply {
         acls,
         enforced: broker.security.config.acls == AclMode::Enforce,
+        disabled: broker.security.config.acls == AclMode::Off,
         reads_groups: reads_groups(broker),
         error: None,
     })
@@ -158,7 +159,7 @@ pub(crate) async fn test_acl(
         },
     );
 
-    let (reason, acl) = match ground {
+    let (mut reason, acl) = match ground {
         AclDecision::SuperUser => ("the principal is among the super-users".to_owned(), None),
         AclDecision::Acl(acl) => (format!("by the ACL `{acl}`"), Some(acl.into())),
         AclDecision::Uncovered => (
@@ -168,11 +169,19 @@ pub(crate) async fn test_acl(
         AclDecision::NothingAllows => ("no ACL allows it".to_owned(), None),
     };
 
+    let enforced = broker.security.config.acls == AclMode::Enforce;
+    if !enforced {
+        let verdict = if ground.allows() { "allowed" } else { "denied" };
+        reason = format!(
+            "the broker does not enforce ACLs. With --acls enforce, the request would be {verdict}: {reason}"
+        );
+    }
+
     Ok(pb::TestAclReply {
-        allowed: ground.allows(),
+        allowed: ground.allows() || !enforced,
         reason,
         acl,
-        enforced: broker.security.config.acls == AclMode::Enforce,
+        enforced,
         reads_groups: reads_groups(broker),
         error: None,
     })
@@ -282,7 +291,6 @@ async fn change(
     changes: Result<Vec<AccessRecord>, String>,
 ) -> Result<AdminReply, Error> {
     broker
-        .cluster
         .change_access(context, &changes.map_err(invalid)?)
         .await
         .map_err(errors::rejection)?;

@@ -1217,7 +1217,7 @@ async fn imported_schema_keeps_its_guid_across_a_restart() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn resolved_format_inlines_avro_references() {
     let directory = tempfile::tempdir().unwrap();
-    let broker = start_single_broker(directory.path(), &[]).await;
+    let broker = start_single_broker(directory.path(), &["--acls", "log"]).await;
     let http = broker.http.clone().unwrap();
     http.send("/subjects/inner/versions", &avro(&record(&["a"], &[])))
         .await;

@@ -1,8 +1,10 @@
 //! Reads and changes the cluster's users, ACLs and quotas.
 
 use super::Cluster;
+use crate::broker::Broker;
 use crate::request::RequestContext;
 use futures_util::future::BoxFuture;
+use raftline_config::security::AclMode;
 use raftline_engine::threads::controller::{Reason, Refused};
 use raftline_proto::access::{AccessRecord, ScramCredential, ScramMechanism};
 use raftline_proto::table_binding::TableBinding;
@@ -11,6 +13,30 @@ use raftline_shard::controller::access::{InvalidAccess, check, check_binding};
 use raftline_shard::image::access::Access;
 use raftline_shard::limits::{ACCESS_CHANGES_MAX, ACCESS_LEVEL, TABLE_BINDINGS_LEVEL};
 use raftline_shard::types::{ControllerCommand, ControllerError};
+
+impl Broker {
+    /// Works like [`Cluster::change_access`], but refuses new ACLs if this broker would ignore them.
+    pub async fn change_access(
+        &self,
+        request: &RequestContext,
+        changes: &[AccessRecord],
+    ) -> Result<(), Refused> {
+        let creates_acl = changes
+            .iter()
+            .any(|change| matches!(change, AccessRecord::AclCreated(_)));
+        if creates_acl && self.security.config.acls == AclMode::Off {
+            return Err(Refused {
+                reason: Reason::InvalidRequest,
+                text: "ACLs are off, so a new one would have no effect: start the brokers with `--acls enforce` or \
+                       `--acls log`"
+                    .into(),
+                leader: None,
+            });
+        }
+
+        self.cluster.change_access(request, changes).await
+    }
+}
 
 impl Cluster {
     /// Returns the users, ACLs and quotas, including every change acknowledged before this call.

@@ -175,6 +175,8 @@ async fn a_redis_read_has_no_unknown_outcome() {
 async fn tables_work_with_a_login_and_across_a_restart() {
     let (mut broker, _, table) = start().await;
     table.put("a", "1").await.unwrap();
+    broker.kill();
+    broker.start_again(&["--acls=log"]);
     broker.ok(&["user", "create", "ann", "--password-stdin"], b"secret\n");
     broker.ok(&["acl", "create", "ann", "read,write", "topic:kv"], b"");
     broker.kill();
@@ -202,6 +204,8 @@ async fn tables_work_with_a_login_and_across_a_restart() {
 #[tokio::test]
 async fn a_transaction_needs_only_its_own_permissions_and_a_denied_watch_ends() {
     let (mut broker, _, _) = start().await;
+    broker.kill();
+    broker.start_again(&["--acls=log"]);
     broker.ok(&["user", "create", "ann", "--password-stdin"], b"secret\n");
     broker.ok(&["acl", "create", "ann", "read,write", "topic:kv"], b"");
     broker.ok(&["acl", "create", "ann", "alter", "cluster"], b"");

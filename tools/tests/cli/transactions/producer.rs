@@ -332,6 +332,8 @@ async fn transaction_survives_the_loss_of_its_leader_and_its_coordinator() {
 async fn each_batch_needs_the_permission_on_its_transactional_id() {
     in_time(async {
         let (mut broker, client) = start(1).await;
+        broker.kill();
+        broker.start_again(&["--acls", "log"]);
         for resource in ["cluster", "topic:*", "transactional-id:x"] {
             broker.ok(&["acl", "create", "ANONYMOUS", "all", resource], b"");
         }

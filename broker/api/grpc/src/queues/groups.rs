@@ -79,9 +79,15 @@ pub(super) async fn list(
         group: it.group,
         members: it.members,
     });
+
+    let image = broker.view.image();
+    let configured = image.group_configs.keys();
+    let configured = configured.filter(|group| broker.admission.may_see_group(context, group));
+
     Ok(pb::ListShareGroupsReply {
         error: None,
         groups: groups.collect(),
+        configured: configured.cloned().collect(),
     })
 }
 

@@ -232,7 +232,6 @@ async fn apply(viewer: &Viewer, changes: &[AccessRecord]) -> Done {
     Ok(done(
         viewer
             .broker
-            .cluster
             .change_access(&viewer.context, changes)
             .await?,
     ))
