@@ -177,6 +177,18 @@ impl Admin {
         .map(drop)
     }
 
+    /// Lists the ids that have group configs, sorted. They include consumer groups, and groups that do not exist yet.
+    ///
+    /// # Errors
+    /// Not all coordinators answered in time.
+    pub async fn configured_groups(&self) -> Result<Vec<String>, AdminError> {
+        self.ask_queues("list the groups that have configs", |mut stub| async move {
+            stub.list_share_groups(pb::ListShareGroupsRequest {}).await
+        })
+        .await
+        .map(|reply| reply.configured)
+    }
+
     /// Returns every config of a share group, sorted by name. The group need not exist.
     ///
     /// # Errors

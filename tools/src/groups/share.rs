@@ -1,6 +1,6 @@
 //! `raftline share`: lists, describes, resets and deletes share groups. `configs` shows and changes their configs.
 
-mod configs;
+pub(crate) mod configs;
 mod creation;
 
 use crate::groups::group::offsets::{reset_json, reset_text};

@@ -19,6 +19,7 @@ use raftline_proto::backup_api::DescribeBucketRequest;
 use raftline_shard::limits::ACCESS_CHANGES_MAX;
 use raftline_shard::topic_configs::tiers::needs_bucket;
 use serde_json::{Value, json};
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 /// The options of `raftline apply`.
@@ -205,8 +206,11 @@ async fn check_bucket(admin: &Admin, changes: &[Change]) -> anyhow::Result<()> {
 }
 
 fn enables_uploads(action: &Action) -> bool {
-    let (Action::CreateTopic(NewTopic { configs, .. }) | Action::AlterTopic { configs, .. }) =
-        action
+    let (Action::CreateTopic {
+        topic: NewTopic { configs, .. },
+        ..
+    }
+    | Action::AlterTopic { configs, .. }) = action
     else {
         return false;
     };
@@ -229,11 +233,19 @@ async fn execute(admin: &Admin, batch: &[Change]) -> anyhow::Result<()> {
                     .register_schema(subject, schema.clone(), false)
                     .await?;
             }
-            Action::CreateTopic(topic) => create_topic(admin, topic).await?,
+            Action::CreateTopic { topic, inherited } => {
+                create_topic(admin, topic).await?;
+                follow_defaults(admin, &topic.name, inherited).await?;
+            }
             Action::AlterTopic { name, configs, .. } => {
                 admin.alter_topic(name, configs.clone(), Vec::new()).await?
             }
             Action::AddPartitions { name, total } => admin.add_partitions(name, *total).await?,
+            Action::AlterGroup { name, configs } => {
+                admin
+                    .alter_group_configs(name, configs.clone(), Vec::new())
+                    .await?
+            }
             Action::SetQuota(quota) => admin.alter_quotas(std::slice::from_ref(quota)).await?,
             Action::CreateAcl(acl) => created_acls.push(acl.clone()),
             Action::RemoveAcl(acl) => removed_acls.push(acl.clone()),
@@ -262,6 +274,37 @@ async fn create_topic(admin: &Admin, topic: &NewTopic) -> anyhow::Result<()> {
     }
 
     Err(error.into())
+}
+
+/// Resets the inherited configs of a new topic that equal the cluster's defaults, so that the topic follows later
+/// changes of them, as its original does. Only an existing topic shows those defaults.
+async fn follow_defaults(
+    admin: &Admin,
+    name: &str,
+    inherited: &BTreeSet<String>,
+) -> anyhow::Result<()> {
+    if inherited.is_empty() {
+        return Ok(());
+    }
+
+    let mut reset = Vec::new();
+    for config in admin.describe_topic(name).await?.configs {
+        let normal = |value: &str| normal_value(&config.name, value);
+        if inherited.contains(&config.name)
+            && normal(&config.value) == normal(&config.default_value)
+        {
+            reset.push(config.name);
+        }
+    }
+    if reset.is_empty() {
+        return Ok(());
+    }
+
+    match admin.alter_topic(name, BTreeMap::new(), reset).await {
+        // The topic then keeps the same values as its own.
+        Err(error) if error.code() == Some(ErrorCode::NotAuthorized) => Ok(()),
+        result => Ok(result?),
+    }
 }
 
 fn is_as_requested(existing: &TopicState, topic: &NewTopic) -> bool {

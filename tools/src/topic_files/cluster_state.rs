@@ -18,7 +18,11 @@ pub(super) struct ClusterState {
     pub(super) brokers: u32,
     pub(super) feature_level: u32,
     pub(super) topics: HashMap<String, TopicState>,
+    /// Each group's own configs.
+    pub(super) groups: HashMap<String, BTreeMap<String, String>>,
     pub(super) acls: BTreeSet<Acl>,
+    /// Whether the brokers run with `--acls off`.
+    pub(super) refuses_acls: bool,
     /// Whether the brokers read groups from OAuth tokens.
     pub(super) reads_groups: bool,
     pub(super) quotas: BTreeMap<(QuotaEntity, QuotaKind), QuotaRate>,
@@ -59,7 +63,7 @@ impl ClusterState {
         };
 
         // A user who may not describe the cluster can still manage topics. Only the broker then checks the level.
-        if !desired.topics.is_empty()
+        if !(desired.topics.is_empty() && desired.groups.is_empty())
             && let Ok(status) = admin.node_status(NodeId(metadata.answering_node)).await
         {
             state.feature_level = status.feature_level;
@@ -71,8 +75,16 @@ impl ClusterState {
             }
         }
 
+        for name in desired.groups.keys() {
+            let configs = admin.group_configs(name).await?.into_iter();
+            let own = configs.filter(|config| !config.is_default);
+            let own = own.map(|config| (config.name, config.value)).collect_map();
+            state.groups.insert(name.clone(), own);
+        }
+
         if !desired.principals.is_empty() {
             let listing = admin.acls().await?;
+            state.refuses_acls = listing.disabled;
             state.reads_groups = listing.reads_groups;
             state.acls.extend(listing.acls);
         }

@@ -1,9 +1,11 @@
 //! The state that the files ask for, with the line of each part. Reading it makes every check that needs no cluster.
 
 mod access;
+mod groups;
 mod schemas;
 mod topics;
 
+pub(super) use groups::Group;
 pub(super) use schemas::{Schema, referenced_subject};
 pub(super) use topics::{Topic, normal_value};
 
@@ -16,6 +18,7 @@ use std::path::Path;
 #[derive(Debug, Default)]
 pub(super) struct Desired {
     pub(super) topics: BTreeMap<String, Topic>,
+    pub(super) groups: BTreeMap<String, Group>,
     pub(super) acls: BTreeMap<Acl, Place>,
     /// The principals that the files name, even with no ACL.
     pub(super) principals: HashMap<String, Place>,
@@ -31,10 +34,14 @@ impl Desired {
             return self.add_kubernetes_resource(document);
         }
 
-        document.check_keys(&["topics", "acls", "quotas", "schemas"])?;
+        document.check_keys(&["topics", "groups", "acls", "quotas", "schemas"])?;
         for entry in section(document, "topics")? {
-            entry.check_keys(&["name", "partitions", "replicas", "config"])?;
+            entry.check_keys(&["name", "partitions", "replicas", "config", "inherited"])?;
             self.add_topic(entry.required("name")?, Some(entry))?;
+        }
+
+        for entry in section(document, "groups")? {
+            self.add_group(entry)?;
         }
 
         for entry in section(document, "acls")? {

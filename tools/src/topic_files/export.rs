@@ -1,4 +1,4 @@
-//! `raftline export`: prints a cluster's topics, ACLs, quotas and schemas as a file for `raftline apply`.
+//! `raftline export`: prints a cluster's topics, group configs, ACLs, quotas and schemas as a file for `raftline apply`.
 
 mod writer;
 
@@ -10,10 +10,14 @@ use crate::support::grouping::grouped;
 use crate::support::output::{OutputFormat, note, print};
 use crate::support::snapshot::ensure_formed;
 use clap::{Args, ValueEnum};
-use raftline_client::descriptions::TopicInfo;
+use raftline_client::descriptions::{ConfigEntry, TopicInfo};
 use raftline_client::{Admin, SchemaName};
 use raftline_proto::access::{EntityName, PatternType, Permission, QuotaEntity, ResourceType};
+use raftline_proto::ordering::CollectOrdered;
+use raftline_services::schemas::Mode;
 use raftline_shard::controller::internal_topics::is_internal;
+use raftline_shard::topic_configs::ConfigKey;
+use raftline_shard::topic_configs::defaults::synonym_of;
 use raftline_shard::topic_configs::machines::machine_of;
 use raftline_shard::topic_configs::tables::is_table;
 use serde_json::{Map, Value, json};
@@ -35,6 +39,7 @@ pub struct ExportArgs {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Section {
     Topics,
+    Groups,
     Acls,
     Quotas,
     Schemas,
@@ -57,11 +62,17 @@ pub async fn run(common: &GlobalOptions, args: ExportArgs) -> anyhow::Result<()>
 
         sections.push(match section {
             Section::Topics => ("topics", topics(&admin, &metadata.topics).await?),
+            Section::Groups => ("groups", groups(&admin).await?),
             Section::Acls => ("acls", acls(&admin).await?),
             Section::Quotas => ("quotas", quotas(&admin).await?),
             Section::Schemas => ("schemas", schemas(&admin).await?),
         });
     }
+
+    note(
+        "note: an export has no records, offsets, users, table bindings, links, schema ids or older schema \
+         versions. A backup has them",
+    );
 
     let format = args.format.unwrap_or(match common.output {
         OutputFormat::Text => Format::Yaml,
@@ -98,14 +109,8 @@ async fn topics(admin: &Admin, listed: &[TopicInfo]) -> anyhow::Result<Vec<Entry
             continue;
         }
 
-        let mut configs = Map::new();
-        for config in topic.configs.iter().filter(|config| !config.is_default) {
-            configs.insert(
-                config.name.clone(),
-                normal_value(&config.name, &config.value).into(),
-            );
-        }
-
+        let configs = own_configs(&topic.configs);
+        let inherited = inherited_configs(&topic, &values);
         let mut entry: Entry = vec![
             ("name", json!(name)),
             ("partitions", json!(topic.partitions)),
@@ -114,7 +119,71 @@ async fn topics(admin: &Admin, listed: &[TopicInfo]) -> anyhow::Result<Vec<Entry
         if !configs.is_empty() {
             entry.push(("config", Value::Object(configs)));
         }
+        if !inherited.is_empty() {
+            entry.push(("inherited", Value::Object(inherited)));
+        }
         entries.push(entry);
+    }
+
+    Ok(entries)
+}
+
+fn own_configs(configs: &[ConfigEntry]) -> Map<String, Value> {
+    let own = configs.iter().filter(|config| !config.is_default);
+    own.map(config_field).collect()
+}
+
+/// Returns the values that a topic takes from its cluster's defaults, and that another cluster may not give it.
+fn inherited_configs(topic: &TopicState, values: &BTreeMap<String, String>) -> Map<String, Value> {
+    let value = |name: &str| values.get(name).map_or("", String::as_str);
+    let has_local_limits = value("remote.storage.enable").eq_ignore_ascii_case("true")
+        && !value("cleanup.policy").contains("compact");
+
+    let mut inherited = Map::new();
+    for config in topic.configs.iter().filter(|config| config.is_default) {
+        let name = config.name.as_str();
+        let Some(key) = ConfigKey::find(name).filter(|_| synonym_of(name).is_some()) else {
+            continue;
+        };
+
+        // These defaults have no effect on this topic, and may be invalid as its own values.
+        let is_of_tiers = name.starts_with("local.") || name.starts_with("remote.");
+        if name == "min.insync.replicas" || (is_of_tiers && !has_local_limits) {
+            continue;
+        }
+
+        let built_in = key.default_for(values, topic.replicas as usize);
+        let is_built_in = normal_value(name, &built_in) == normal_value(name, &config.value);
+        if !is_built_in || RETENTION_CONFIGS.contains(&name) {
+            inherited.extend([config_field(config)]);
+        }
+    }
+
+    inherited
+}
+
+/// The configs whose built-in values are exported too, because another cluster's defaults could delete records.
+const RETENTION_CONFIGS: [&str; 3] = ["cleanup.policy", "retention.bytes", "retention.ms"];
+
+fn config_field(config: &ConfigEntry) -> (String, Value) {
+    let value = normal_value(&config.name, &config.value);
+    (config.name.clone(), value.into())
+}
+
+async fn groups(admin: &Admin) -> anyhow::Result<Vec<Entry>> {
+    // A broker of an earlier release lists only the share groups that exist.
+    let mut names = admin.configured_groups().await?.into_iter().collect_set();
+    names.extend(admin.share_groups().await?.into_iter().map(|it| it.group));
+
+    let mut entries = Vec::new();
+    for name in names {
+        let configs = own_configs(&admin.group_configs(&name).await?);
+        if !configs.is_empty() {
+            entries.push(vec![
+                ("name", json!(name)),
+                ("config", Value::Object(configs)),
+            ]);
+        }
     }
 
     Ok(entries)
@@ -224,8 +293,18 @@ async fn schemas(admin: &Admin) -> anyhow::Result<Vec<Entry>> {
             ("subject", json!(subject)),
             ("type", json!(schema.language.to_ascii_lowercase())),
         ];
-        if settings.own_compatibility {
-            entry.push(("compatibility", json!(settings.compatibility)));
+        let key = if settings.own_compatibility {
+            "compatibility"
+        } else {
+            "inherited-compatibility"
+        };
+        entry.push((key, json!(settings.compatibility)));
+
+        if Mode::named(&settings.mode) != Some(Mode::ReadWrite) {
+            note(&format!(
+                "warning: {subject} has the mode {}, which the export does not contain",
+                settings.mode
+            ));
         }
         if !references.is_empty() {
             entry.push(("references", Value::Array(references)));

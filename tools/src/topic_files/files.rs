@@ -74,7 +74,7 @@ pub(super) fn read(paths: &[PathBuf], format: Option<Format>) -> anyhow::Result<
         require!(
             !documents.is_empty(),
             Code::InvalidInput,
-            "{name} is empty: add topics, acls, quotas or schemas"
+            "{name} is empty: add topics, groups, acls, quotas or schemas"
         );
 
         let folder = file.parent().unwrap_or(Path::new(""));

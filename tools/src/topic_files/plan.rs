@@ -2,6 +2,7 @@
 
 mod access;
 mod controller_check;
+mod groups;
 mod schemas;
 mod topics;
 
@@ -11,7 +12,7 @@ use super::node::Place;
 use raftline_client::NewTopic;
 use raftline_client::descriptions::{Quota, SchemaText, SubjectChange};
 use raftline_proto::access::Acl;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The changes that make a cluster match the files.
 #[derive(Debug, Default)]
@@ -38,7 +39,11 @@ pub(super) enum Action {
         /// False if the schema depends on an earlier change, which the registry's own check cannot see yet.
         can_registry_check: bool,
     },
-    CreateTopic(NewTopic),
+    CreateTopic {
+        topic: NewTopic,
+        /// The configs to reset afterwards if the cluster's default has the same value.
+        inherited: BTreeSet<String>,
+    },
     AlterTopic {
         name: String,
         configs: BTreeMap<String, String>,
@@ -47,6 +52,10 @@ pub(super) enum Action {
     AddPartitions {
         name: String,
         total: u32,
+    },
+    AlterGroup {
+        name: String,
+        configs: BTreeMap<String, String>,
     },
     SetQuota(Quota),
     CreateAcl(Acl),
@@ -65,6 +74,10 @@ impl Plan {
 
         for (name, topic) in &desired.topics {
             plan.add_topic(name, topic, cluster)?;
+        }
+
+        for (name, group) in &desired.groups {
+            plan.add_group(name, group, cluster)?;
         }
 
         plan.add_quotas(desired, cluster);
@@ -87,22 +100,25 @@ impl Action {
         match self {
             Self::SetCompatibility(_) => "set_compatibility",
             Self::RegisterSchema { .. } => "register_schema",
-            Self::CreateTopic(_) => "create_topic",
+            Self::CreateTopic { .. } => "create_topic",
             Self::AlterTopic { .. } => "alter_topic",
             Self::AddPartitions { .. } => "add_partitions",
+            Self::AlterGroup { .. } => "alter_group",
             Self::SetQuota(_) => "set_quota",
             Self::CreateAcl(_) => "create_acl",
             Self::RemoveAcl(_) => "remove_acl",
         }
     }
 
-    /// Returns the subject, topic, quota entity or principal that changes.
+    /// Returns the subject, topic, group, quota entity or principal that changes.
     pub(super) fn target(&self) -> String {
         match self {
             Self::SetCompatibility(change) => change.subject.clone(),
             Self::RegisterSchema { subject, .. } => subject.clone(),
-            Self::CreateTopic(topic) => topic.name.clone(),
-            Self::AlterTopic { name, .. } | Self::AddPartitions { name, .. } => name.clone(),
+            Self::CreateTopic { topic, .. } => topic.name.clone(),
+            Self::AlterTopic { name, .. }
+            | Self::AddPartitions { name, .. }
+            | Self::AlterGroup { name, .. } => name.clone(),
             Self::SetQuota(quota) => quota.entity.to_string(),
             Self::CreateAcl(acl) | Self::RemoveAcl(acl) => acl.principal.clone(),
         }

@@ -6,6 +6,7 @@ use raftline_wait::eventually;
 use serde_json::{Value, json};
 
 const APPLY: [&str; 3] = ["apply", "-f", "-"];
+const ACLS: &str = "--acls=log";
 
 fn sample(extension: &str) -> String {
     format!(
@@ -34,7 +35,7 @@ fn export(broker: &Broker) -> Value {
 
 #[test]
 fn every_format_applies_once_and_is_exported_again() {
-    let mut broker = Broker::start();
+    let mut broker = Broker::start_with(&[ACLS]);
     let empty = export(&broker);
 
     let plan = broker.text(&["apply", "--dry-run", "-f", &sample("yaml")], b"");
@@ -73,9 +74,74 @@ fn every_format_applies_once_and_is_exported_again() {
         assert!(apply(&broker, &["--remove-acls"], exported).is_empty());
     }
 
-    let copy = Broker::start();
+    let copy = Broker::start_with(&[ACLS]);
     assert_eq!(apply(&copy, &[], run(&broker, "export")).len(), 10);
     assert_eq!(export(&copy), export(&broker));
+}
+
+/// Returns a topic's value of a config, and whether it is a default.
+fn config(broker: &Broker, topic: &str, name: &str) -> Value {
+    let described = broker.json(&["topic", "describe", topic, "--all"], b"");
+    let mut configs = described["configs"].as_array().unwrap().iter();
+    let config = configs.find(|config| config["name"] == name).unwrap();
+    json!([config["value"], config["is_default"]])
+}
+
+#[test]
+fn a_copy_keeps_the_values_that_its_original_inherits() {
+    let original = Broker::start_with(&["--default-retention-ms=-1"]);
+    run(&original, "topic create ledger -p 1");
+    original.ok(&["schema", "register", "ids"], br#""long""#);
+    run(&original, "schema config --set FULL");
+
+    let file = run(&original, "export");
+    assert!(apply(&original, &[], &file).is_empty());
+
+    let copy = Broker::start_with(&["--default-retention-bytes=1GiB"]);
+    apply(&copy, &[], &file);
+    assert_eq!(
+        config(&copy, "ledger", "retention.ms"),
+        json!(["-1", false])
+    );
+    assert_eq!(
+        config(&copy, "ledger", "retention.bytes"),
+        json!(["-1", false])
+    );
+    assert_eq!(
+        config(&copy, "ledger", "cleanup.policy"),
+        json!(["delete", true])
+    );
+    assert_eq!(export(&copy)["schemas"][0]["compatibility"], "FULL");
+    assert!(apply(&copy, &[], &file).is_empty());
+}
+
+#[test]
+fn a_copy_of_a_queue_delivers_waiting_jobs_and_writes_dead_letters() {
+    let original = Broker::start();
+    run(&original, "topic create jobs -p 1");
+    run(
+        &original,
+        "share create workers --backoff 1s --dlq dlq.jobs",
+    );
+    run(
+        &original,
+        "share alter later -c share.delivery.count.limit=2",
+    );
+
+    let copy = Broker::start();
+    for format in ["toml", "yaml", "json"] {
+        let file = run(&original, &format!("export --format {format}"));
+        assert_eq!(apply(&copy, &[], file).is_empty(), format != "toml");
+    }
+    for group in ["workers", "later"] {
+        let command = format!("share configs {group}");
+        assert_eq!(run(&copy, &command), run(&original, &command));
+    }
+
+    copy.ok(&["produce", "jobs"], b"waiting\n");
+    let job = run(&copy, "consume jobs --share workers -n 1 --reject");
+    assert_eq!(job, "waiting\n");
+    assert_eq!(run(&copy, "consume dlq.jobs -n 1"), job);
 }
 
 #[test]
@@ -90,6 +156,18 @@ fn a_wrong_file_changes_nothing() {
         ("topics: [{name: new, partitons: 1}]", "invalid_input"),
         ("topics: [{name: new, replicas: 2}]", "invalid_input"),
         ("topics: [{name: old, partitions: 1}]", "invalid_input"),
+        (
+            "groups: [{name: g, config: {share.delivery.count.limit: 0}}]",
+            "invalid_input",
+        ),
+        (
+            "groups: [{name: g, config: {share.delivery.limit: 1}}]",
+            "invalid_input",
+        ),
+        (
+            "acls: [{principal: ann, operations: [read], resources: [cluster]}]",
+            "invalid_input",
+        ),
         (
             "topics: [{name: new, config: {remote.storage.enable: true}}]",
             "invalid_input",
@@ -126,7 +204,7 @@ fn a_wrong_file_changes_nothing() {
 
 #[test]
 fn flags_allow_the_deletion_of_records_and_acls() {
-    let broker = Broker::start();
+    let broker = Broker::start_with(&[ACLS]);
     run(&broker, "topic create orders unnamed -p 1 -c segment.ms=1h");
     run(&broker, "acl create ann read,write topic:orders");
     run(&broker, "acl create bob read topic:orders");
@@ -152,11 +230,18 @@ fn flags_allow_the_deletion_of_records_and_acls() {
             config:
               retention.ms: "86400000"
               segment.ms: "3600000"
+            inherited:
+              cleanup.policy: "delete"
+              retention.bytes: "-1"
           - name: "unnamed"
             partitions: 1
             replicas: 1
             config:
               segment.ms: "3600000"
+            inherited:
+              cleanup.policy: "delete"
+              retention.bytes: "-1"
+              retention.ms: "604800000"
         acls:
           - principal: "User:ann"
             operations: ["read"]
@@ -232,7 +317,7 @@ fn a_folder_may_hold_files_in_utf16_and_schemas() {
 
 #[test]
 fn a_user_needs_permissions_only_for_the_named_topics() {
-    let mut broker = Broker::start();
+    let mut broker = Broker::start_with(&[ACLS]);
     run(&broker, "topic create hidden -p 1");
     run(
         &broker,

@@ -12,6 +12,7 @@ use raftline_client::{Admin, ErrorCode, NewTopic};
 use raftline_shard::controller::group_configs::DEAD_LETTER_TOPIC;
 use serde_json::json;
 use std::collections::BTreeMap;
+use std::io::IsTerminal as _;
 
 /// The options of `raftline share alter`.
 #[derive(Debug, Args)]
@@ -223,7 +224,7 @@ pub(super) async fn dead_letter_problem(admin: &Admin, group: &str) -> Option<St
 
 /// Asks whether to create a missing dead-letter topic. Returns false if there is no terminal.
 async fn wants_topic(topic: &str) -> anyhow::Result<bool> {
-    if !input::has_terminal() {
+    if !input::has_terminal() || !std::io::stderr().is_terminal() {
         return Ok(false);
     }
     note(&format!(
@@ -233,7 +234,7 @@ async fn wants_topic(topic: &str) -> anyhow::Result<bool> {
 }
 
 /// Converts a duration with units to the plain number that brokers expect.
-fn in_milliseconds((name, value): (String, String)) -> anyhow::Result<(String, String)> {
+pub(crate) fn in_milliseconds((name, value): (String, String)) -> anyhow::Result<(String, String)> {
     if name.rsplit('.').next() != Some("ms") || value.trim().parse::<i64>().is_ok() {
         return Ok((name, value));
     }

@@ -18,6 +18,8 @@ pub(in crate::topic_files) struct Schema {
     /// The text and the references, in which version 0 means the latest.
     pub source: SchemaText,
     pub compatibility: Option<Compatibility>,
+    /// True if the subject gets `compatibility` as its own only if the registry's level differs.
+    pub inherits_compatibility: bool,
 }
 
 impl Desired {
@@ -26,6 +28,7 @@ impl Desired {
             "subject",
             "type",
             "compatibility",
+            "inherited-compatibility",
             "schema",
             "file",
             "references",
@@ -62,6 +65,8 @@ impl Desired {
         }
 
         let language = language(entry.required("type")?)?;
+        let own_level = entry.get("compatibility");
+        let level = own_level.or(entry.get("inherited-compatibility"));
         let schema = Schema {
             place,
             language,
@@ -69,7 +74,8 @@ impl Desired {
                 .language(language.name().to_owned())
                 .text(text)
                 .references(references),
-            compatibility: entry.get("compatibility").map(compatibility).transpose()?,
+            compatibility: level.map(compatibility).transpose()?,
+            inherits_compatibility: own_level.is_none(),
         };
         self.schemas.insert(subject.to_owned(), schema);
         Ok(())

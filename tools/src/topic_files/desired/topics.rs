@@ -18,10 +18,12 @@ pub(in crate::topic_files) struct Topic {
     pub replicas: Option<(u32, Place)>,
     /// The configs, each with its [`normal_value`].
     pub configs: BTreeMap<String, (String, Place)>,
+    /// The names in `configs` that the topic gets as its own only if the cluster's default differs.
+    pub inherited: BTreeSet<String>,
 }
 
 impl Desired {
-    /// Adds a topic. `settings` is the mapping that may have `partitions`, `replicas` and `config`.
+    /// Adds a topic. `settings` is the mapping that may have `partitions`, `replicas`, `config` and `inherited`.
     pub(super) fn add_topic(&mut self, name: &Node, settings: Option<&Node>) -> anyhow::Result<()> {
         let place = name.place.clone();
         let name = name.text()?;
@@ -42,11 +44,13 @@ impl Desired {
         }
 
         let setting = |key: &str| settings.and_then(|settings| settings.get(key));
-        let mut values = BTreeMap::new();
-        if let Some(config) = setting("config")
-            && !config.is_null()
-        {
-            flatten("", config, &mut values)?;
+        let mut values = config_nodes(setting("config"))?;
+        let mut inherited = BTreeSet::new();
+        for (config_name, node) in config_nodes(setting("inherited"))? {
+            if !values.contains_key(&config_name) {
+                inherited.insert(config_name.clone());
+                values.insert(config_name, node);
+            }
         }
 
         let mut configs = BTreeMap::new();
@@ -60,6 +64,7 @@ impl Desired {
             partitions: setting("partitions").map(count).transpose()?,
             replicas: setting("replicas").map(count).transpose()?,
             configs,
+            inherited,
         };
         self.topics.insert(name.to_owned(), topic);
         Ok(())
@@ -88,6 +93,18 @@ pub(in crate::topic_files) fn normal_value(name: &str, value: &str) -> String {
 
 fn count(node: &Node) -> anyhow::Result<(u32, Place)> {
     Ok((node.count()?, node.place.clone()))
+}
+
+/// Returns the values of a mapping of configs, which may be missing or have no value.
+pub(super) fn config_nodes(mapping: Option<&Node>) -> anyhow::Result<BTreeMap<String, Node>> {
+    let mut values = BTreeMap::new();
+    if let Some(mapping) = mapping
+        && !mapping.is_null()
+    {
+        flatten("", mapping, &mut values)?;
+    }
+
+    Ok(values)
 }
 
 /// Joins nested keys with dots, because TOML reads `retention.ms = 1` as a table `retention` with the key `ms`.

@@ -66,6 +66,13 @@ impl Plan {
 
 /// Rejects a new ACL that would match nothing. Kafka's tools can store such ACLs, so an export may list existing ones.
 fn check_effective(acl: &Acl, cluster: &ClusterState) -> Result<(), String> {
+    if cluster.refuses_acls {
+        return Err(
+            "ACLs are off, so this one would have no effect: start the brokers with `--acls enforce` or `--acls log`"
+                .to_owned(),
+        );
+    }
+
     let principal = &acl.principal;
     if let Some(mistake) = principal_mistake(principal, cluster.reads_groups) {
         let advice = match mistake {

@@ -1,4 +1,4 @@
-//! Validates a topic's change with the controller's own planner, on a model of the cluster. The gRPC API has no
+//! Validates a change with the controller's own planner, on a model of the cluster. The gRPC API has no
 //! requests that only validate.
 
 use crate::topic_files::cluster_state::{ClusterState, TopicState};
@@ -14,10 +14,10 @@ use raftline_shard::types::{ControllerCommand, ControllerError};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Returns the error with which the controller would reject a command about the topic `name`.
+/// Returns the error with which the controller would reject a command. The model has only the topic named `topic`.
 pub(super) fn check(
     cluster: &ClusterState,
-    name: &str,
+    topic: Option<&str>,
     command: &ControllerCommand,
 ) -> Result<(), ControllerError> {
     let alive: BTreeSet<NodeId> = (1..=cluster.brokers).map(NodeId).collect_set();
@@ -32,7 +32,9 @@ pub(super) fn check(
         ..MetadataImage::default()
     };
 
-    if let Some(topic) = cluster.topics.get(name) {
+    if let Some(name) = topic
+        && let Some(topic) = cluster.topics.get(name)
+    {
         add_topic(&mut image, name, topic);
     }
 

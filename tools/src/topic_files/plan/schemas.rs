@@ -76,8 +76,9 @@ impl Plan {
             )
         };
 
+        let lacks_own_level = !state.settings.own_compatibility && !schema.inherits_compatibility;
         if let Some(level) = schema.compatibility
-            && (Some(level) != current_level || !state.settings.own_compatibility)
+            && (Some(level) != current_level || lacks_own_level)
         {
             if !is_writable {
                 return Err(read_only());

@@ -99,7 +99,11 @@ impl Plan {
             .partitions(partitions.unwrap_or(0))
             .replication(replicas.unwrap_or(0))
             .configs(configs);
-        self.push(&topic.place, Action::CreateTopic(created), description);
+        let action = Action::CreateTopic {
+            topic: created,
+            inherited: topic.inherited.clone(),
+        };
+        self.push(&topic.place, action, description);
         Ok(())
     }
 
@@ -121,7 +125,8 @@ impl Plan {
 
             // An equal default is set too, or a later change of that default would override the file.
             let is_equal = normal_value(config, &current.value) == *value;
-            if is_equal && (!current.is_default || existing.link.is_some()) {
+            let may_inherit = existing.link.is_some() || topic.inherited.contains(config);
+            if is_equal && (!current.is_default || may_inherit) {
                 continue;
             }
 
@@ -255,7 +260,7 @@ fn check(
     cluster: &ClusterState,
     command: &ControllerCommand,
 ) -> anyhow::Result<()> {
-    controller_check::check(cluster, name, command).map_err(|error| {
+    controller_check::check(cluster, Some(name), command).map_err(|error| {
         let place = place_of(topic, &error).unwrap_or(&topic.place);
         place.error(format!("topic {name}: {error}"))
     })
