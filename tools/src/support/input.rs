@@ -1,11 +1,13 @@
 //! Reads a whole text file, or stdin, for commands that take one, and asks for confirmations.
 
+use crate::support::escape;
 use crate::support::failure::{Code, require};
 use crate::support::global_options::GlobalOptions;
 use crate::support::output::note;
 use anyhow::Context as _;
 use raftline_security::text;
-use std::io::{self, IsTerminal as _, Read as _};
+use std::fs::File;
+use std::io::{self, IsTerminal as _, Read as _, Write as _};
 use std::path::Path;
 
 /// The error for JSON input whose first line is only the start of a document.
@@ -60,9 +62,21 @@ pub(crate) async fn read_yes_or_no() -> anyhow::Result<bool> {
     Ok(["y", "yes"].contains(&&*answer.trim().to_ascii_lowercase()))
 }
 
-/// Returns true if a person can see and answer a question.
+/// Returns true if a person can answer a question.
 pub(crate) fn has_terminal() -> bool {
-    io::stdin().is_terminal() && io::stderr().is_terminal()
+    io::stdin().is_terminal()
+}
+
+/// Shows a question on the terminal, even if stderr goes to a pipe or a file.
+fn show_question(text: &str) {
+    let on_terminal = || {
+        let mut terminal = File::options().write(true).open("/dev/tty")?;
+        writeln!(terminal, "{}", escape::text(text))
+    };
+
+    if io::stderr().is_terminal() || on_terminal().is_err() {
+        note(text);
+    }
 }
 
 /// Returns true if a command must ask before it deletes data.
@@ -83,7 +97,7 @@ pub(crate) async fn confirm(summary: &str, outcome: &str) -> anyhow::Result<()> 
         "{outcome}, because there is no terminal on which to confirm: add --yes, or preview with --dry-run"
     );
 
-    note(&format!(
+    show_question(&format!(
         "{summary}\nThis cannot be undone. Continue? [y/N]"
     ));
 

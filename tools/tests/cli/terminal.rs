@@ -224,7 +224,10 @@ fn deleting_a_topic_shows_its_records_and_its_backup() {
     broker.start_again(&["--bucket", bucket.to_str().unwrap()]);
 
     run(&broker, "topic create saved -p 1 -c raftline.backup=true");
-    run(&broker, "topic create other third -p 1");
+    run(
+        &broker,
+        "topic create other third -p 1 -c raftline.backup=false",
+    );
     run(&broker, "produce saved --template a --count 3");
     run(&broker, "backup create");
 
@@ -261,6 +264,46 @@ fn deleting_a_topic_shows_its_records_and_its_backup() {
     for name in ["saved", "other", "third"] {
         broker.failure(&["topic", "describe", name], b"", "unknown_topic");
     }
+}
+
+#[test]
+fn ending_the_backups_of_records_needs_an_answer() {
+    let broker = Broker::start();
+    run(&broker, "topic create plain -p 1");
+    run(
+        &broker,
+        "topic create tiered -p 1 -c remote.storage.enable=true",
+    );
+
+    for (command, text) in [
+        (
+            "topic alter plain -c raftline.backup=false",
+            "out of all new backups",
+        ),
+        (
+            "topic alter tiered -c remote.log.copy.disable=true",
+            "its new records out of the backups",
+        ),
+        (
+            "backup configure --all-topics false",
+            "no more backups of ordinary topics",
+        ),
+        ("backup configure --interval 0", "no more periodic backups"),
+    ] {
+        assert_asks(&broker, command, text);
+    }
+
+    assert_runs_unasked(&broker, "topic alter plain -c raftline.backup=true");
+    let script = broker.run(&["backup", "configure", "--all-topics", "false"], b"");
+    assert!(
+        String::from_utf8_lossy(&script.stderr).contains("warning: "),
+        "{script:?}"
+    );
+    assert_asks(
+        &broker,
+        "topic alter plain --reset raftline.backup",
+        "out of all new backups",
+    );
 }
 
 #[test]
@@ -348,4 +391,16 @@ fn deleting_offsets_progress_or_schemas_needs_an_answer() {
     broker.ok(&["schema", "register", "s"], br#""string""#);
     assert_runs_unasked(&broker, "schema delete s");
     assert_asks(&broker, "schema delete s --permanent", "Every version of s");
+}
+
+#[test]
+fn the_question_reaches_the_terminal_when_the_output_is_redirected() {
+    let broker = Broker::start();
+    run(&broker, "topic create orders -p 1");
+    broker.ok(&["produce", "orders"], b"record\n");
+
+    assert_asks(&broker, "topic delete orders >/dev/null 2>&1", "orders");
+    let (_, screen) = on_terminal(&broker, "topic delete orders 2>&1 | cat", "n\n");
+    assert!(prompt(&screen).contains("orders"), "{screen}");
+    assert_eq!(run(&broker, "consume orders --until-end"), "record\n");
 }
