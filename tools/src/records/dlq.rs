@@ -4,7 +4,7 @@
 mod cluster;
 mod conversions;
 mod progress;
-mod reader;
+pub(super) mod reader;
 mod redrive;
 
 use crate::support::format::put_bytes;

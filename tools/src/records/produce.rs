@@ -1,5 +1,6 @@
 //! `raftline produce`: sends each line of stdin or of files as a record. `input` reads the lines, `template` generates
-//! them, and `record_options`, `json` and `kcat` turn a line into a record. `csv` converts whole files.
+//! them, and `record_options`, `json` and `kcat` turn a line into a record. `csv` converts whole files, and
+//! `tombstones` finds the partitions that hold a deleted key.
 
 mod csv;
 mod destination;
@@ -10,6 +11,7 @@ mod kcat;
 mod record_options;
 mod template;
 mod text_lines;
+mod tombstones;
 
 use self::csv::{CsvArgs, CsvRecord};
 use crate::support::clock;
@@ -34,6 +36,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 use text_lines::LineContent;
+use tombstones::Tombstones;
 
 /// The options of `raftline produce`.
 #[derive(Debug, Args)]
@@ -207,6 +210,7 @@ pub async fn run(common: &GlobalOptions, args: ProduceArgs) -> anyhow::Result<()
             send_lines(
                 (&args, codec.as_ref()),
                 &mut EditCheck::new(client.admin(), codec.is_some()),
+                &mut Tombstones::new(common, &client, &args.topic),
                 &producer,
                 &mut tickets,
                 &mut settled,
@@ -323,6 +327,7 @@ async fn send_rows(
 async fn send_lines(
     (args, codec): (&ProduceArgs, Option<&Codec>),
     edits: &mut EditCheck,
+    tombstones: &mut Tombstones<'_>,
     producer: &Destination<'_>,
     tickets: &mut VecDeque<(u64, Ticket)>,
     settled: &mut DeliveryTotals,
@@ -346,6 +351,10 @@ async fn send_lines(
             line = lines.recv() => line,
             Some((line, outcome)) = oldest(tickets) => {
                 settled.note(line, outcome);
+                continue;
+            }
+            () = tokio::time::sleep(tombstones::SEARCH_DELAY), if !tombstones.is_empty() => {
+                Box::pin(copy_tombstones(tombstones, producer, tickets, settled)).await?;
                 continue;
             }
         };
@@ -393,12 +402,15 @@ async fn send_lines(
             output::note(&format!("warning: {}: {doubt}", place()));
         }
 
-        if let Some(line) = exported {
-            for warning in Box::pin(edits.warnings(&line, &record)).await {
-                output::note(&format!("warning: {}: {warning}", place()));
-            }
+        if let Some(line) = exported
+            && let Some(warning) = Box::pin(edits.check(&line, &record))
+                .await
+                .with_context(not_sent)?
+        {
+            output::note(&format!("warning: {}: {warning}", place()));
         }
 
+        tombstones.note(number, &record);
         let ticket = producer
             .send(record)
             .await
@@ -406,6 +418,39 @@ async fn send_lines(
         tickets.push_back((number, ticket));
 
         settled.note_finished(tickets);
+        if tombstones.is_full() {
+            Box::pin(copy_tombstones(tombstones, producer, tickets, settled)).await?;
+        }
+    }
+
+    Box::pin(copy_tombstones(tombstones, producer, tickets, settled)).await
+}
+
+/// Sends the pending tombstones to the other partitions that hold their keys.
+async fn copy_tombstones(
+    tombstones: &mut Tombstones<'_>,
+    producer: &Destination<'_>,
+    tickets: &mut VecDeque<(u64, Ticket)>,
+    settled: &mut DeliveryTotals,
+) -> anyhow::Result<()> {
+    if tombstones.is_empty() {
+        return Ok(());
+    }
+
+    // The first record may create the topic.
+    while let Some((line, outcome)) = oldest(tickets).await {
+        settled.note(line, outcome);
+    }
+    if settled.failure.is_some() {
+        return Ok(());
+    }
+
+    let copies = tombstones.take_copies().await.context(
+        "the keys may still have values, because the topic's other partitions could not be searched for them. With \
+         --partition, no search is needed",
+    )?;
+    for (line, record) in copies {
+        tickets.push_back((line, producer.send(record).await?));
     }
 
     Ok(())

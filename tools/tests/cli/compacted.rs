@@ -1,6 +1,6 @@
-//! Tests the offline log commands on a compacted log.
+//! Tests tombstones, and the offline log commands on a compacted log.
 
-use crate::common::cli_command;
+use crate::common::{Broker, cli_command};
 use crate::wording::assert_wording;
 use raftline_proto::batch::{Builder, Codec, stamped};
 use raftline_proto::entry::{EntryHeader, EntryKind};
@@ -144,4 +144,47 @@ fn compacted_log_is_dumped_verified_and_compared() {
     // The columns' widths depend on the length of the path.
     let words: Vec<_> = segments.split_whitespace().collect();
     assert_wording("log dump --segments", &words.join(" "));
+}
+
+#[test]
+fn a_tombstone_reaches_the_partitions_that_hold_its_key() {
+    let broker = Broker::start();
+    let run =
+        |line: &str, input: &str| broker.text(&Vec::from_iter(line.split(' ')), input.as_bytes());
+    run(
+        "topic create people -p 4 -c cleanup.policy=compact -c min.compaction.lag.ms=1d",
+        "",
+    );
+
+    // Other clients' hashes have put the keys into partitions 0 and 1.
+    let keys = ["ann", "bob", "cy", "di", "ed", "flo"];
+    let lines = |value: &str| keys.map(|key| format!("{key}:{value}\n")).concat();
+    for partition in 0..2 {
+        run(
+            &format!("produce people -K : -p {partition}"),
+            &lines("secret"),
+        );
+    }
+    run("produce people -K : -p 2", "other:kept\n");
+    run("produce people -K : --tombstone", &lines(""));
+
+    let mut expected = vec!["other 2 4".to_owned()];
+    for key in keys {
+        let own = raftline_client::partition_of_key(key.as_bytes(), 4).0;
+        expected.extend([0, 1].map(|partition| format!("{key} {partition} 6")));
+        for partition in 0..4 {
+            if partition < 2 || partition == own {
+                expected.push(format!("{key} {partition} -1"));
+            }
+        }
+    }
+
+    let stored = broker.text(
+        &["consume", "people", "--until-end", "-f", "%k %p %S\\n"],
+        b"",
+    );
+    let mut stored = Vec::from_iter(stored.lines());
+    stored.sort_unstable();
+    expected.sort_unstable();
+    assert_eq!(stored, expected);
 }

@@ -263,7 +263,7 @@ fn records_are_filtered_by_field_and_exported_unchanged() {
 }
 
 #[test]
-fn an_ignored_edit_of_an_export_is_warned_about() {
+fn an_edit_of_an_export_is_never_dropped() {
     let broker = Broker::start();
     let run = |command: &str, input: &str| {
         let output = broker.run(&command.split(' ').collect::<Vec<_>>(), input.as_bytes());
@@ -282,22 +282,27 @@ fn an_ignored_edit_of_an_export_is_warned_about() {
         export.replace(r#""key":"ab""#, &key)
     };
 
-    for (flags, input, expected) in [
-        ("--json", export.clone(), [0, 0]),
-        ("--json", spaced, [0, 0]),
-        ("--json", edited.repeat(2), [0, 1]),
-        ("--json", keyed(7), [0, 0]),
-        ("--json", keyed(8), [1, 0]),
-        ("--json --schema t-value", edited, [0, 0]),
+    for (input, field) in [(&edited, "value_decoded"), (&keyed(8), "key_decoded")] {
+        let message = broker.failure(
+            &["produce", "t", "--json"],
+            input.as_bytes(),
+            "invalid_input",
+        );
+        assert!(message.contains(field), "{message}");
+    }
+
+    for (flags, input) in [
+        ("--json", export.clone()),
+        ("--json", spaced),
+        ("--json", keyed(7)),
+        ("--json --schema t-value", edited),
     ] {
         let [_, stderr] = run(&format!("produce t {flags}"), &input);
-        let warnings = ["key_decoded is ignored", "value_decoded is ignored"]
-            .map(|warning| stderr.matches(warning).count());
-        assert_eq!(warnings, expected, "{input}{stderr}");
+        assert_eq!(stderr, "", "{input}");
     }
 
     let [values, _] = run("consume t --until-end --schema", "");
-    assert_eq!(values, "{\"id\":1}\n".repeat(7) + "{\"id\":2}\n");
+    assert_eq!(values, "{\"id\":1}\n".repeat(4) + "{\"id\":2}\n");
 
     let unknown_schema = r#"{"value_base64":"AAAAAGMC","value_schema_id":99,"value_decoded":1}"#;
     let [_, stderr] = run("produce t --json", unknown_schema);

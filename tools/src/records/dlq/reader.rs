@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
 /// A consumer of one partition that ends at a given offset.
-pub(super) struct RangeReader {
+pub(in crate::records) struct RangeReader {
     consumer: Consumer,
     partition: TopicPartition,
     unread: Range<Offset>,

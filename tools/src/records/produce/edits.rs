@@ -1,5 +1,6 @@
-//! Notices edits to the decoded fields of an export. They have no effect, because the stored bytes are sent.
+//! Notices edits to the decoded fields of an export. They would be lost, because the stored bytes are sent.
 
+use crate::support::failure::{Code, require};
 use crate::topics::schema::codec::SchemaReader;
 use raftline_client::{Admin, Record};
 use raftline_codec::{Format, schema_id};
@@ -7,69 +8,69 @@ use serde_json::Value;
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 
-/// A check of `--json` lines, which warns at most once about keys and once about values.
+/// A check of `--json` lines.
 pub(super) struct EditCheck {
     schemas: SchemaReader,
-    checks_keys: bool,
     checks_values: bool,
+    has_warned: bool,
 }
 
 impl EditCheck {
     pub(super) fn new(admin: Admin, encodes_values: bool) -> Self {
         Self {
             schemas: SchemaReader::new(admin, false),
-            checks_keys: true,
             checks_values: !encodes_values,
+            has_warned: false,
         }
     }
 
     /// Returns false for a line that needs no check, without parsing it.
     pub(super) fn applies_to(&self, line: &[u8]) -> bool {
-        (self.checks_keys && memchr::memmem::find(line, b"key_decoded").is_some())
+        memchr::memmem::find(line, b"key_decoded").is_some()
             || (self.checks_values && memchr::memmem::find(line, b"value_decoded").is_some())
     }
 
-    /// Compares a line's decoded fields with the record that was built from the line.
-    pub(super) async fn warnings(&mut self, line: &[u8], record: &Record) -> Vec<String> {
+    /// Fails if a line's decoded fields differ from the record that was built from the line. Returns a warning for the
+    /// first field that cannot be compared.
+    pub(super) async fn check(
+        &mut self,
+        line: &[u8],
+        record: &Record,
+    ) -> anyhow::Result<Option<String>> {
         let fields: BTreeMap<String, &RawValue> = serde_json::from_slice(line).unwrap_or_default();
-        let parts = [
-            ("key", &record.key, &mut self.checks_keys, KEY_ADVICE),
-            (
-                "value",
-                &record.value,
-                &mut self.checks_values,
-                VALUE_ADVICE,
-            ),
-        ];
+        let mut parts = vec![("key", &record.key, KEY_ADVICE)];
+        if self.checks_values {
+            parts.push(("value", &record.value, VALUE_ADVICE));
+        }
 
-        let mut warnings = Vec::new();
-        for (name, bytes, is_checked, advice) in parts {
-            let Some(written) = fields
-                .get(&format!("{name}_decoded"))
-                .filter(|_| *is_checked)
-            else {
+        let mut warning = None;
+        for (name, bytes, advice) in parts {
+            let Some(written) = fields.get(&format!("{name}_decoded")) else {
                 continue;
             };
 
             let bytes = bytes.as_deref().unwrap_or_default();
-            let outcome = if fields.contains_key(&format!("{name}_schema_id")) {
+            let is_equal = if fields.contains_key(&format!("{name}_schema_id")) {
                 matches_with_schema(&mut self.schemas, bytes, written.get()).await
             } else {
                 matches_without_schema(bytes, written.get())
             };
-            let finding = match outcome {
-                Some(true) => continue,
-                Some(false) => "differs from",
-                None => "cannot be checked against",
-            };
 
-            *is_checked = false;
-            warnings.push(format!(
-                "{name}_decoded is ignored, and {finding} the {name} that is sent. Later lines are not checked. {advice}"
-            ));
+            require!(
+                is_equal != Some(false),
+                Code::InvalidInput,
+                "{name}_decoded differs from {name}_base64, which holds the bytes to send. {advice}"
+            );
+
+            if is_equal.is_none() && !self.has_warned {
+                self.has_warned = true;
+                warning = Some(format!(
+                    "{name}_decoded is ignored, and cannot be checked against the {name} that is sent. {advice}"
+                ));
+            }
         }
 
-        warnings
+        Ok(warning)
     }
 }
 
@@ -113,5 +114,5 @@ const DECODERS: [Format; 6] = [
     Format::Uuid,
 ];
 
-const KEY_ADVICE: &str = "To change a key, edit key_base64";
+const KEY_ADVICE: &str = "To change a key, edit key_base64 and remove key_decoded";
 const VALUE_ADVICE: &str = "To encode value_decoded with a schema, add --schema SUBJECT";

@@ -34,7 +34,7 @@ pub(super) struct RecordArgs {
     /// With --json: partition by key, ignoring the `partition` field.
     #[arg(long, requires = "json")]
     repartition: bool,
-    /// Send empty values as tombstones, which delete their keys from a compacted topic.
+    /// Send empty values as tombstones, which delete their keys from every partition of a compacted topic.
     #[arg(long, short = 'Z')]
     tombstone: bool,
     /// Add this header to every record. May be repeated.
