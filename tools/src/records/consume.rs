@@ -10,7 +10,7 @@ mod share;
 mod topics;
 mod undecoded;
 
-use crate::support::failure::{Code, OrCode as _};
+use crate::support::failure::{Code, OrCode as _, require};
 use crate::support::global_options::GlobalOptions;
 
 use crate::support::format::{self, Format, record_json};
@@ -21,7 +21,7 @@ use anyhow::Context as _;
 use clap::Args;
 use decoder::Decoder;
 use raftline_client::{
-    ConsumeError, ConsumedRecord, Consumer, ConsumerConfig, Isolation, OutOfRange, StartAt,
+    Client, ConsumeError, ConsumedRecord, Consumer, ConsumerConfig, Isolation, OutOfRange, StartAt,
 };
 use raftline_codec::{Filter, Search};
 use raftline_proto::ids::Offset;
@@ -71,8 +71,8 @@ pub struct ConsumeArgs {
     /// Decode values with their registered schemas and print them as JSON.
     #[arg(long)]
     schema: bool,
-    /// With --schema: skip records that cannot be decoded, and report them on stderr.
-    #[arg(long, requires = "schema")]
+    /// Skip the records that --schema, --filter or --search cannot decode, and report them on stderr.
+    #[arg(long)]
     skip_unreadable: bool,
     /// With --schema: print Avro dates and times as text, such as 2026-11-22T08:30:00Z. --search still sees their numbers.
     #[arg(long, requires = "schema")]
@@ -138,16 +138,35 @@ fn parse_start(text: &str) -> Result<StartAt, String> {
 /// Prints records until a stop condition is met.
 ///
 /// # Errors
-/// A partition cannot be read, or a record cannot be decoded or printed.
-pub async fn run(common: &GlobalOptions, mut args: ConsumeArgs) -> anyhow::Result<()> {
+/// A partition cannot be read, a record cannot be decoded or printed, or a search may have missed matches.
+pub async fn run(common: &GlobalOptions, args: ConsumeArgs) -> anyhow::Result<()> {
     let client = common.client().await?;
+    let mut selector = Selector::new(client.admin(), &args);
+    let skips_unreadable = args.skip_unreadable;
+
     if let Some(group) = args.group.clone() {
-        return group::run(common, &client, &group, args).await;
-    }
-    if let Some(group) = args.share.share.clone() {
-        return Box::pin(share::run(common, &client, &group, args)).await;
+        Box::pin(group::run(common, &client, &group, &mut selector, args)).await?;
+    } else if let Some(group) = args.share.share.clone() {
+        Box::pin(share::run(common, &client, &group, &mut selector, args)).await?;
+    } else {
+        Box::pin(read_partitions(common, &client, &mut selector, args)).await?;
     }
 
+    require!(
+        skips_unreadable || selector.undecoded.is_empty(),
+        Code::Incomplete,
+        "the search is incomplete, because some records could not be decoded. To accept that, add --skip-unreadable"
+    );
+    Ok(())
+}
+
+/// Prints records without a group.
+async fn read_partitions(
+    common: &GlobalOptions,
+    client: &Client,
+    selector: &mut Selector,
+    mut args: ConsumeArgs,
+) -> anyhow::Result<()> {
     let admin = client.admin();
     let places = async {
         let matched = args.topics.find(&admin).await?;
@@ -174,7 +193,6 @@ pub async fn run(common: &GlobalOptions, mut args: ConsumeArgs) -> anyhow::Resul
         }
     }
 
-    let mut selector = Selector::new(admin.clone(), &args);
     let first = if let StartAt::Offset(first) = args.from {
         first
     } else {

@@ -1,6 +1,6 @@
 //! Tests that records keep their meaning when they are read from other tools' files, displayed and searched.
 
-use crate::common::{Broker, console_request};
+use crate::common::{Broker, console_request, error_message};
 use raftline_wait::eventually;
 use serde_json::{Value, json};
 
@@ -163,8 +163,8 @@ fn files_without_a_schema_are_sent_whole_and_doubts_name_their_column() {
     );
 
     let file = ",ean,sizes\n0,4.00638E+12,\"38,40\"\n";
-    let [_, warnings] = run(&broker, "produce t --csv", file);
-    for part in ["column 1 has no name", "column `ean`", "column `sizes`"] {
+    let [_, warnings] = run(&broker, "produce t --csv --text-column sizes", file);
+    for part in ["column 1 has no name", "column `ean`"] {
         assert!(warnings.contains(part), "{warnings}");
     }
 
@@ -174,7 +174,7 @@ fn files_without_a_schema_are_sent_whole_and_doubts_name_their_column() {
         [
             r#"{"name":"ann","item":"tea"}"#,
             r#"{"name":"bob","item":"milk"}"#,
-            r#"{"ean":4.00638E+12,"sizes":38.40}"#
+            r#"{"ean":4.00638E+12,"sizes":"38,40"}"#
         ]
     );
 }
@@ -253,12 +253,18 @@ fn a_search_sees_past_an_odd_field_and_counts_undecoded_records() {
         ("--filter value.jobId==2 --schema --skip-unreadable", 2),
         ("--filter value.detail.id==1", 3),
         ("--search absent", 3),
+        ("--search absent --skip-unreadable", 3),
     ] {
-        let [_, warnings] = run(
-            &broker,
-            &format!("consume j.proto --until-end {options}"),
-            "",
-        );
+        let command = format!("consume j.proto --until-end -o json {options}");
+        let output = broker.run(&words(&command), b"");
+        let warnings = String::from_utf8(output.stderr).unwrap();
+        if options.contains("--skip-unreadable") {
+            assert!(output.status.success(), "{options}: {warnings}");
+        } else {
+            assert_eq!(output.status.code(), Some(1), "{options}: {warnings}");
+            error_message(&warnings, "incomplete");
+        }
+
         let expected = format!("warning: {count} records could not be decoded");
         assert!(warnings.contains(&expected), "{options}: {warnings}");
     }
@@ -274,4 +280,20 @@ fn a_search_sees_past_an_odd_field_and_counts_undecoded_records() {
     });
     assert_eq!(slice["rows"][0]["shown_value"]["text"], odd);
     assert_eq!(slice["scans"][0]["undecoded"], 2, "{slice}");
+}
+
+#[test]
+fn a_csv_cell_that_may_be_a_list_stops_the_file() {
+    let broker = Broker::start();
+    run(&broker, "topic create t -p 1", "");
+
+    let file = "id,rooms\n1,\"101,102\"\n2,\"7,8\"\n";
+    broker.failure(&words("produce t --csv"), file.as_bytes(), "invalid_input");
+    run(&broker, "produce t --csv --text-column rooms", file);
+
+    let [values, _] = run(&broker, "consume t --until-end", "");
+    assert_eq!(
+        values,
+        "{\"id\":1,\"rooms\":\"101,102\"}\n{\"id\":2,\"rooms\":\"7,8\"}\n"
+    );
 }

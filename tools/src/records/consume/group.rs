@@ -29,6 +29,7 @@ pub(super) async fn run(
     common: &GlobalOptions,
     client: &Client,
     group: &str,
+    selector: &mut Selector,
     mut args: ConsumeArgs,
 ) -> anyhow::Result<()> {
     let admin = client.admin();
@@ -69,7 +70,6 @@ pub(super) async fn run(
         .join_timeout(common.time_left());
     let mut consumer = client.group_consumer(group, topics, config);
     let mut printer = Printer::new(common, &mut args);
-    let mut selector = Selector::new(admin.clone(), &args);
     let mut stops = StopSignals::new()?;
     let own = OwnedPartitions::new(common, group, &args.topics.to_string());
     let source = || Source::Group(group.to_owned(), own.partitions.borrow().clone());

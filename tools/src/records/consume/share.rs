@@ -57,6 +57,7 @@ pub(super) async fn run(
     common: &GlobalOptions,
     client: &Client,
     group: &str,
+    selector: &mut Selector,
     args: ConsumeArgs,
 ) -> anyhow::Result<()> {
     if (args.filter.is_some() || args.search.is_some()) && args.share.unmatched.is_none() {
@@ -96,6 +97,7 @@ pub(super) async fn run(
         &admin,
         (group, &partitions),
         &mut consumer,
+        selector,
         args,
         stops,
     )
@@ -128,11 +130,11 @@ async fn print_all(
     admin: &Admin,
     (group, partitions): (&str, &[TopicPartition]),
     consumer: &mut QueueConsumer,
+    selector: &mut Selector,
     mut args: ConsumeArgs,
     mut stops: StopSignals,
 ) -> anyhow::Result<()> {
     let mut printer = Printer::new(common, &mut args);
-    let mut selector = Selector::new(admin.clone(), &args);
     let mut printed = 0;
     let mut since = common.began;
     let mut unconfirmed = FuturesUnordered::new();

@@ -22,6 +22,10 @@ impl UndecodedCount {
         self.records += 1;
     }
 
+    pub(super) const fn is_empty(&self) -> bool {
+        self.records == 0
+    }
+
     pub(super) const fn has_unreported(&self) -> bool {
         self.records > self.reported
     }

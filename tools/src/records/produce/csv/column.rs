@@ -94,13 +94,39 @@ impl Column {
                 is_string: kind == FieldKind::Text && field.is_some_and(|field| field.is_string),
                 mark: args.decimal_mark.or_else(|| infer_mark(sheet, index)),
             };
-            if let Some(warning) = warnings::of_column(&column, sheet, args) {
+            if args.decimal_mark.is_none() {
+                column.check_no_lists(sheet)?;
+            }
+            if let Some(warning) = warnings::of_column(&column, sheet) {
                 note(&warning);
             }
             columns.push(column);
         }
 
         Ok(columns)
+    }
+
+    /// Rejects a cell such as `101,102`, which may be a list, if only the cells suggest that the column holds numbers.
+    fn check_no_lists(&self, sheet: &Sheet) -> anyhow::Result<()> {
+        // A decimal comma is normal where cells are separated by something else.
+        let has_decimal_commas = sheet.separator != b',' && self.mark == Some(DecimalMark::Comma);
+        if self.kind != FieldKind::Number || self.source != KindSource::Cells || has_decimal_commas
+        {
+            return Ok(());
+        }
+
+        for row in &sheet.rows {
+            let cell = self.cell(row);
+            ensure!(
+                !cell.contains(',') || !cell.split(',').all(number::is_digits),
+                "line {}, column `{}`: `{cell:.80}` can be a list or a number. For a list, add --text-column. For a \
+                 number, add --decimal-mark point or --decimal-mark comma",
+                row.line,
+                self.heading
+            );
+        }
+
+        Ok(())
     }
 
     /// Returns this column's cell as JSON, or `None` if the field is left out.

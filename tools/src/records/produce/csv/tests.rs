@@ -190,7 +190,7 @@ fn a_doubtful_cell_is_named_in_a_warning() {
     let warning = |args: &CsvArgs, file: &str| {
         let sheet = Sheet::read(file.as_bytes(), args).unwrap();
         let columns = Column::all(&sheet, None, args).unwrap();
-        warnings::of_column(&columns[0], &sheet, args)
+        warnings::of_column(&columns[0], &sheet)
     };
 
     for (file, expected) in [
@@ -201,18 +201,6 @@ fn a_doubtful_cell_is_named_in_a_warning() {
         (
             "a;b\nA7;x\n4,00638E+12;x",
             "line 3, column `a`: `4,00638E+12` looks like",
-        ),
-        (
-            "a,b\n\"101,102,103\",x\n104,x",
-            "line 2, column `a`: `101,102,103` is read as one number",
-        ),
-        (
-            "a;b\n101,102,103;x\n104;x",
-            "line 2, column `a`: `101,102,103` is read as one number",
-        ),
-        (
-            "a,b\n\"38,40\",x",
-            "line 2, column `a`: `38,40` is read as one number",
         ),
         ("a,b\n\\N,x", "line 2, column `a`: `\\N` is sent as text"),
         (
@@ -233,12 +221,35 @@ fn a_doubtful_cell_is_named_in_a_warning() {
     ] {
         assert_eq!(warning(&CsvArgs::default(), file), None, "{file}");
     }
+}
 
-    let comma = CsvArgs {
+#[test]
+fn a_cell_that_may_be_a_list_needs_a_flag() {
+    for file in [
+        "a,b\n\"101,102,103\",x\n104,x",
+        "a;b\n101,102,103;x\n104;x",
+        "a,b\n\"101,102\",x\n\"7,8\",x",
+    ] {
+        let error = CsvArgs::default()
+            .convert(file.as_bytes(), None)
+            .unwrap_err();
+        assert!(
+            error.to_string().starts_with("line 2, column `a`"),
+            "{error:#}"
+        );
+    }
+
+    let file = b"a,b\n\"38,40\",x";
+    let number = CsvArgs {
         decimal_mark: Some(DecimalMark::Comma),
         ..CsvArgs::default()
     };
-    assert_eq!(warning(&comma, "a,b\n\"38,40\",x"), None);
+    let text = CsvArgs {
+        text_column: vec!["a".to_owned()],
+        ..CsvArgs::default()
+    };
+    assert_eq!(values(&number, file), [r#"{"a":38.40,"b":"x"}"#]);
+    assert_eq!(values(&text, file), [r#"{"a":"38,40","b":"x"}"#]);
 }
 
 #[test]
@@ -274,7 +285,7 @@ fn typed_cell(
     let columns = Column::all(&sheet, Some(fields.as_slice()), &args).unwrap();
 
     let json = columns[0].json(&sheet.rows[0], &args).unwrap();
-    (json, warnings::of_column(&columns[0], &sheet, &args))
+    (json, warnings::of_column(&columns[0], &sheet))
 }
 
 #[test]

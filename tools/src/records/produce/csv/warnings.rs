@@ -1,20 +1,14 @@
 //! Finds cells that are valid, but whose record may not say what the file's author meant.
 
-use super::CsvArgs;
 use super::column::{Column, KindSource, NULL_ESCAPE, NULL_WORD};
-use super::number::{DecimalMark, is_digits};
+use super::number::is_digits;
 use super::sheet::Sheet;
 use raftline_codec::FieldKind;
 
 /// Returns a warning about the column's first doubtful cell.
-pub(super) fn of_column(column: &Column, sheet: &Sheet, args: &CsvArgs) -> Option<String> {
+pub(super) fn of_column(column: &Column, sheet: &Sheet) -> Option<String> {
     let is_text = column.kind == FieldKind::Text;
-    let is_number = matches!(column.kind, FieldKind::Number | FieldKind::Integer);
     let may_hold_codes = is_text || column.source == KindSource::Cells;
-    // A decimal comma is normal where cells are separated by something else.
-    let may_hold_lists = is_number
-        && args.decimal_mark.is_none()
-        && (sheet.separator == b',' || column.mark != Some(DecimalMark::Comma));
     let may_hold_nulls = is_text && column.source != KindSource::Flag;
 
     for row in &sheet.rows {
@@ -22,8 +16,6 @@ pub(super) fn of_column(column: &Column, sheet: &Sheet, args: &CsvArgs) -> Optio
         let doubt = if may_hold_codes && is_rounded_code(cell.trim()) {
             "looks like a long number that a spreadsheet has rounded. If it is a code, format the column as text, and \
              save the file again"
-        } else if may_hold_lists && is_comma_list(cell.trim()) {
-            "is read as one number. If it is a list, keep it as text with --text-column. Otherwise add --decimal-mark"
         } else if may_hold_nulls && [NULL_ESCAPE, NULL_WORD].contains(&cell) && !column.is_null(row)
         {
             if column.is_nullable {
@@ -57,10 +49,6 @@ fn is_rounded_code(cell: &str) -> bool {
 
     let digits = mantissa.replacen(['.', ','], "", 1);
     is_digits(&digits) && exponent >= ROUNDED_EXPONENT_MIN && digits.len() <= exponent
-}
-
-fn is_comma_list(cell: &str) -> bool {
-    cell.contains(',') && cell.split(',').all(is_digits)
 }
 
 /// Spreadsheets write a number with an exponent once it has 12 digits.
