@@ -136,13 +136,7 @@ async fn list(common: &GlobalOptions, admin: &Admin, args: ListArgs) -> anyhow::
             .as_ref()
             .map(|described| described.members.len() as u64);
 
-        // Show no lag unless it is known for all partitions, since a partial sum would mislead.
-        let is_whole = |it: &&GroupDescription| {
-            it.partitions
-                .iter()
-                .all(|partition| partition.end.is_some())
-        };
-        let lag = described.as_ref().filter(is_whole).and_then(total_lag);
+        let lag = described.as_ref().and_then(total_lag);
         let mut document = group_json(group);
         (document["members"], document["lag"]) = (json!(members), json!(lag));
         documents.push(document);
@@ -226,8 +220,12 @@ async fn delete(common: &GlobalOptions, admin: &Admin, args: DeleteArgs) -> anyh
     )
 }
 
-/// Returns the lag summed over all partitions, or `None` if no partition's lag is known.
+/// Returns the lag summed over all partitions. It is unknown if a partition's end is, or if the group has no offsets.
 fn total_lag(described: &GroupDescription) -> Option<u64> {
+    if described.partitions.iter().any(|it| it.end.is_none()) {
+        return None;
+    }
+
     described
         .partitions
         .iter()

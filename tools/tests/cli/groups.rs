@@ -1,6 +1,7 @@
 //! Tests consumer groups against a broker process, through the CLI and through the client crate.
 
 use crate::common::Broker;
+use crate::common::three::ThreeBrokers;
 use raftline_client::{
     AutoCommit, Client, ClientConfig, CommitError, ConsumedRecord, GroupConsumeError,
     GroupConsumer, GroupConsumerConfig, ProducerConfig, Record,
@@ -426,4 +427,26 @@ async fn removed_member_cannot_commit_and_rejoins() {
         matches!(refused, Err(GroupConsumeError::Refused { .. })),
         "{refused:?}"
     );
+}
+
+#[test]
+fn a_lag_is_unknown_while_a_partition_has_no_leader() {
+    let mut three = ThreeBrokers::start(1);
+    let run = |three: &ThreeBrokers, line: &str| three.until_ok(&Vec::from_iter(line.split(' ')));
+    run(&three, "topic create single -p 1 -r 1");
+    three.write("single", "unread\n");
+    run(
+        &three,
+        "group reset g --new --topic t --topic single --to-earliest",
+    );
+    assert_eq!(run(&three, "group describe g")["lag"], 1);
+
+    let leader = run(&three, "topic describe single")["partitions"][0]["leader"].as_u64();
+    three.kill(usize::try_from(leader.unwrap()).unwrap());
+
+    let described = raftline_wait::eventually("the other partition to have a leader", || {
+        let described = run(&three, "group describe g");
+        (described["partitions"][1]["lag"] == 0).then_some(described)
+    });
+    assert_eq!(described["lag"], Value::Null, "{described}");
 }

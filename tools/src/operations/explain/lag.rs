@@ -59,9 +59,15 @@ pub(super) async fn explain(
         described => (described?, Instant::now()),
     };
 
-    if let Some(GroupPartition { partition, .. }) =
-        before.partitions.iter().find(|it| it.end.is_none())
-    {
+    let is_plain = before.members.is_empty() || before.partitions.iter().all(|it| lag(it) == 0);
+    let after = if is_plain || unreadable(&before).is_some() {
+        before.clone()
+    } else {
+        tokio::time::sleep(window).await;
+        admin.describe_group(name).await?
+    };
+
+    if let Some(GroupPartition { partition, .. }) = unreadable(&after) {
         let found = of_partition(common, admin, &partition.topic, partition.partition.0).await?;
         return Ok(Explanation {
             sentence: format!(
@@ -72,13 +78,6 @@ pub(super) async fn explain(
         });
     }
 
-    let is_plain = before.members.is_empty() || before.partitions.iter().all(|it| lag(it) == 0);
-    let after = if is_plain {
-        before.clone()
-    } else {
-        tokio::time::sleep(window).await;
-        admin.describe_group(name).await?
-    };
     let mut paces = paces(&before, &after);
     let seconds = began.elapsed().as_secs_f64();
     let has_only_markers = discount_markers(common, &mut paces).await;
@@ -175,6 +174,11 @@ pub(super) async fn explain(
         sentence: format!("Group {name} {state}: {why}"),
         evidence,
     })
+}
+
+/// Returns a partition whose leader did not report its end, so that its lag is unknown.
+fn unreadable(group: &GroupDescription) -> Option<&GroupPartition> {
+    group.partitions.iter().find(|it| it.end.is_none())
 }
 
 /// Marks the partitions that lag only by transaction markers as not behind. Returns whether there are any.
