@@ -63,6 +63,16 @@ impl TlsConfig {
     }
 }
 
+/// Returns a channel without TLS. Tonic's own connector would wait for a silent address before it tries the next one.
+pub(crate) fn plaintext_channel(endpoint: &Endpoint) -> Channel {
+    endpoint.connect_with_connector_lazy(tower::service_fn(
+        |uri: tonic::transport::Uri| async move {
+            let address = uri.authority().map(ToString::to_string).unwrap_or_default();
+            tls::connect(&address, None).await.map(TokioIo::new)
+        },
+    ))
+}
+
 impl From<rustls::ClientConfig> for TlsConfig {
     fn from(mut config: rustls::ClientConfig) -> Self {
         config.alpn_protocols = vec![b"h2".to_vec()];

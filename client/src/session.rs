@@ -23,10 +23,10 @@ impl Session {
     pub(crate) fn new(endpoint: &Endpoint, config: &ClientConfig) -> Self {
         #[cfg(feature = "security")]
         let channel = {
-            let channel = config
-                .tls
-                .as_ref()
-                .map_or_else(|| endpoint.connect_lazy(), |tls| tls.channel(endpoint));
+            let channel = match &config.tls {
+                Some(tls) => tls.channel(endpoint),
+                None => crate::security::plaintext_channel(endpoint),
+            };
             crate::security::Login::new(channel, config.credentials.clone()).into()
         };
         #[cfg(not(feature = "security"))]

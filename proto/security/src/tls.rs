@@ -4,15 +4,19 @@ use crate::files::{self, FileError};
 pub use crate::read_buffer::BufferedSocket;
 use crate::resolver::Resolver;
 use crate::trust::TrustStore;
+use futures_util::StreamExt as _;
 use futures_util::future::BoxFuture;
+use futures_util::stream::FuturesUnordered;
 use raftline_proto::ordering::Order;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::ServerName;
 use rustls::sign::SingleCertAndKey;
 use rustls::{CipherSuite, ClientConfig, ConfigBuilder, WantsVerifier};
 use std::io;
+use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
@@ -84,14 +88,55 @@ pub fn connect(
     tls: Option<Arc<ClientConfig>>,
 ) -> BoxFuture<'_, io::Result<Box<dyn Duplex>>> {
     Box::pin(async move {
-        let socket = TcpStream::connect(&*Resolver::system().resolve(address).await?).await?;
-        socket.set_nodelay(true)?;
-        match tls {
-            Some(tls) => handshake(socket, address, tls).await,
-            None => Ok(Box::new(socket) as Box<dyn Duplex>),
-        }
+        let targets = Resolver::system().resolve(address).await?;
+        connect_to_any(&targets, address, tls).await
     })
 }
+
+/// Works like [`connect`], with the IP addresses of the host. It tries them in order, and starts the next attempt once
+/// the previous one has failed or has lasted 250 ms (RFC 8305). An attempt includes the TLS handshake, because the
+/// kernel still accepts connections for a frozen process.
+///
+/// # Errors
+/// As [`connect`].
+pub async fn connect_to_any(
+    targets: &[SocketAddr],
+    address: &str,
+    tls: Option<Arc<ClientConfig>>,
+) -> io::Result<Box<dyn Duplex>> {
+    // The outer error is that of TCP. A server that answers ends the search, even if its handshake fails.
+    let attempt = |target: SocketAddr| {
+        let tls = tls.clone();
+        async move {
+            let socket = TcpStream::connect(target).await?;
+            socket.set_nodelay(true)?;
+            io::Result::Ok(match tls {
+                Some(tls) => handshake(socket, address, tls).await,
+                None => Ok(Box::new(socket) as Box<dyn Duplex>),
+            })
+        }
+    };
+
+    let mut untried = targets.iter().copied();
+    let mut attempts = FuturesUnordered::new();
+    let mut last_error = io::Error::from(io::ErrorKind::AddrNotAvailable);
+    loop {
+        if let Some(target) = untried.next() {
+            attempts.push(attempt(target));
+        }
+
+        tokio::select! {
+            finished = attempts.next() => match finished {
+                Some(Ok(outcome)) => return outcome,
+                Some(Err(error)) => last_error = error,
+                None => return Err(last_error),
+            },
+            () = tokio::time::sleep(NEXT_ADDRESS_DELAY), if untried.len() > 0 => {}
+        }
+    }
+}
+
+const NEXT_ADDRESS_DELAY: Duration = Duration::from_millis(250);
 
 /// Starts TLS with the server at `HOST:PORT` over an open connection, such as a tunnel through a proxy.
 ///
