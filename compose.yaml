@@ -22,7 +22,6 @@ x-broker: &broker
     RAFTLINE_HTTP: 0.0.0.0:9292
     RAFTLINE_ADVERTISE_HTTP: raftline-{id}:9292
     RAFTLINE_INSECURE_LISTEN: "true"
-    RAFTLINE_HTTP_ALLOWED_HOSTS: raftline-1,raftline-2,raftline-3
     RAFTLINE_AUTO_CREATE_TOPICS: "true"
     RAFTLINE_SHARDS: "1"
     # For the CLI inside the containers.

@@ -5,33 +5,30 @@
 use super::header_text;
 use super::json::HttpError;
 use axum::extract::Request;
-use axum::http::StatusCode;
-use axum::http::uri::Authority;
+use axum::http::{StatusCode, header};
+use raftline_config::security::AllowedHosts;
+use raftline_listener::client_identity::ClientIdentity;
 use raftline_services::broker::Broker;
-use std::net::IpAddr;
 
 /// Rejects requests that another website sends to change something, and DNS rebinding attacks. Clients other than
-/// browsers send neither `Origin` nor `Sec-Fetch-Site`, and are accepted.
+/// browsers send neither `Origin` nor `Sec-Fetch-Site`.
 pub(crate) fn check(
     broker: &Broker,
+    identity: &ClientIdentity,
     request: &Request,
     is_for_browsers: bool,
 ) -> Result<(), HttpError> {
     let [host, origin, site] =
         ["host", "origin", "sec-fetch-site"].map(|name| header_text(request.headers(), name));
     let forbidden = |why: &str| Err(HttpError::new(StatusCode::FORBIDDEN, 40301, why));
-    let config = &broker.security.config;
-    let allowed = &config.http_allowed_hosts;
-    let checks_host =
-        !allowed.is_empty() || (config.http_needs_host_check() && !config.insecure_listen);
 
-    // DNS rebinding: any site can point its own name at 127.0.0.1, and then counts as the same origin.
-    if checks_host && (is_for_browsers || !origin.is_empty()) && !is_allowed(host, allowed) {
-        return forbidden(
-            "use localhost or the broker's IP address in the URL. This listener rejects unknown host names, \
-             which other websites could abuse (DNS rebinding). To allow a name, add it to the broker's \
-             --http-allowed-hosts",
-        );
+    // A page's GET to its own origin has no `Origin`, so an open listener must check every request.
+    let hosts = &broker.security.config.hosts;
+    let is_from_browser = is_for_browsers || !origin.is_empty();
+    let checks_host = identity.needs_host_check() || (is_from_browser && !hosts.listed.is_empty());
+    let named = request.headers().get(header::HOST);
+    if checks_host && named.is_some_and(|host| !hosts.allows(host.as_bytes())) {
+        return forbidden(AllowedHosts::REFUSAL);
     }
 
     let is_own = match site {
@@ -53,19 +50,4 @@ pub(crate) fn check(
     }
 
     Ok(())
-}
-
-fn is_allowed(host: &str, allowed: &[String]) -> bool {
-    let Ok(authority) = host.parse::<Authority>() else {
-        return false;
-    };
-    let name = authority.host().to_ascii_lowercase();
-    let matches = |pattern: &String| match pattern.strip_prefix('*') {
-        Some(domain) => name.ends_with(domain),
-        None => name == *pattern,
-    };
-
-    name == "localhost"
-        || name.trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
-        || allowed.iter().any(matches)
 }

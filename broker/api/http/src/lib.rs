@@ -221,9 +221,10 @@ impl Audience {
     fn browser_session(
         &self,
         broker: &Broker,
+        identity: &ClientIdentity,
         request: &Request,
     ) -> Result<Option<Arc<console::BrowserSession>>, HttpError> {
-        cross_origin::check(broker, request, matches!(self, Self::Browsers(_)))?;
+        cross_origin::check(broker, identity, request, matches!(self, Self::Browsers(_)))?;
         match self {
             Self::Browsers(console) => console.find_session(broker, request),
             Self::Programs | Self::RegistryClients => Ok(None),
@@ -299,7 +300,7 @@ async fn handle_request(asked: Endpoint, mut request: Request, next: Next) -> Re
     };
 
     let authorization = request.headers_mut().remove(header::AUTHORIZATION);
-    let session = match audience.browser_session(&broker, &request) {
+    let session = match audience.browser_session(&broker, &visitor, &request) {
         Ok(session) => session.filter(|_| authorization.is_none()),
         Err(refusal) => {
             broker.admission.count_unadmitted(&context);

@@ -62,6 +62,13 @@ impl ClientIdentity {
         }
     }
 
+    /// Returns whether a website could have opened this connection, by pointing its own name at the broker's address.
+    /// TLS would have failed for that name, and the site has no login.
+    #[must_use]
+    pub fn needs_host_check(&self) -> bool {
+        !self.has_tls && !self.policy.authenticates()
+    }
+
     /// Records the user that a client certificate maps to. Rejects the connection if that is not a valid user.
     pub(crate) fn certify(&mut self, user: Option<String>) {
         match user.filter(|user| !user.is_empty() && !user.contains(char::is_control)) {

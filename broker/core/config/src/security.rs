@@ -1,9 +1,10 @@
 //! A broker's security configuration, with the certificates and keys that it names, which are reloaded when they
 //! change.
 //!
-//! In reading order: `policy` (the listeners' requirements), `certificates`, `peer_names` and `peer_tls`
-//! (authentication between brokers), `token_keys`, `jwks_client`. Authorisation is in `services/admission`.
+//! In reading order: `policy` (the listeners' requirements), `allowed_hosts`, `certificates`, `peer_names` and
+//! `peer_tls` (authentication between brokers), `token_keys`, `jwks_client`. Authorisation is in `services/admission`.
 
+mod allowed_hosts;
 mod certificates;
 mod jwks_client;
 mod peer_names;
@@ -11,6 +12,7 @@ mod peer_tls;
 mod policy;
 mod token_keys;
 
+pub use allowed_hosts::AllowedHosts;
 pub use certificates::{Certificates, ClientCertificate};
 pub use peer_names::{CertifiedPeer, PeerName};
 pub use peer_tls::{NoTlsAnswer, PeerConnector, PeerProtocol};

@@ -3,8 +3,8 @@
 
 use super::{ConfigError, KafkaListener, Reader, TablesConfig, host_port, ranged};
 use crate::security::{
-    AclMode, ConnectionLimits, ListenerSecurity, OAuthConfig, PeerName, PeerTls, SecurityConfig,
-    TlsFiles, TlsMode,
+    AclMode, AllowedHosts, ConnectionLimits, ListenerSecurity, OAuthConfig, PeerName, PeerTls,
+    SecurityConfig, TlsFiles, TlsMode,
 };
 use raftline_http_client::is_loopback;
 use raftline_proto::ordering::CollectOrdered;
@@ -131,7 +131,10 @@ impl Reader<'_> {
                 rate: self.by_listener("max-connection-rate", kafka)?,
             },
             insecure_listen: self.switch("insecure-listen")?.unwrap_or_default(),
-            http_allowed_hosts: self.http_allowed_hosts()?,
+            hosts: AllowedHosts {
+                listed: self.http_allowed_hosts()?,
+                own: self.own_hosts()?,
+            },
         };
 
         if has_peers && peers != PeerTls::Required && !config.accepts_uncertified_peers() {
@@ -299,6 +302,22 @@ impl Reader<'_> {
         Ok(hosts.unwrap_or_default())
     }
 
+    /// Returns the machine's name, and the host of each `[NAME=][SCHEME://]HOST:PORT` among the options.
+    fn own_hosts(&self) -> Result<Vec<String>, ConfigError> {
+        let mut hosts = Vec::from_iter(self.text("hostname")?.or_else(raftline_platform::hostname));
+
+        for listener in ["grpc", "kafka", "http", "etcd", "redis"] {
+            let advertised = format!("advertise-{listener}");
+            for address in self.texts(listener).chain(self.texts(&advertised)) {
+                hosts.extend(host_of(address));
+            }
+        }
+        hosts.extend(self.texts("peer").filter_map(host_of));
+
+        let normal = |host: &String| host.trim_end_matches('.').to_ascii_lowercase();
+        Ok(hosts.iter().map(normal).collect())
+    }
+
     /// Reads `--super-users`. The separator is a semicolon, because certificate subjects contain commas.
     fn super_users(&self) -> Result<Vec<String>, ConfigError> {
         let is_principal = |text: &&str| {
@@ -381,6 +400,11 @@ impl Reader<'_> {
             (!text.is_empty() && !text.contains(PEM)).then(|| text.into())
         })
     }
+}
+
+fn host_of(address: &str) -> Option<String> {
+    let (start, _) = address.rsplit_once(':')?;
+    start.rsplit(['=', '/']).next().map(str::to_owned)
 }
 
 /// Validates `--oauth-jwks`. Plain HTTP is allowed only on loopback, because an attacker who can alter the keys in

@@ -103,17 +103,6 @@ pub(super) async fn check_exposure(config: &Config) -> Result<(), ServeError> {
         }
     }
 
-    if config.http.is_some()
-        && security.insecure_listen
-        && security.http_needs_host_check()
-        && security.http_allowed_hosts.is_empty()
-    {
-        tracing::warn!(
-            "--insecure-listen: the console accepts any host name, so a website can reach it through a \
-             visitor's browser (DNS rebinding). List its names with --http-allowed-hosts, or give localhost"
-        );
-    }
-
     local.dedup();
     if !exposed.is_empty() {
         tracing::warn!("{}", exposure_warning(&exposed, security));

@@ -20,6 +20,7 @@ use http_body_util::{BodyExt, BodyStream, StreamBody};
 use hyper::body::Body as _;
 use monitoring::Probe;
 use raftline_admin::Admin;
+use raftline_config::security::AllowedHosts;
 use raftline_listener::connection_security::ConnectionInfo;
 use request_body::JsonRequest;
 use std::convert::Infallible;
@@ -30,7 +31,7 @@ use tokio::time::timeout;
 use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::Service;
-use tonic::codegen::http::header::{CONTENT_TYPE, ORIGIN};
+use tonic::codegen::http::header::{CONTENT_TYPE, HOST, ORIGIN};
 use tonic::codegen::http::{HeaderValue, Method, Request, Response, Version};
 use tonic::service::Routes;
 
@@ -65,6 +66,15 @@ impl Gateway {
         if let Some(probe) = Probe::at(request.uri().path()) {
             if ![Method::GET, Method::HEAD].contains(request.method()) {
                 return Ok(json_response::wrong_method("GET"));
+            }
+
+            // A page's GET to its own origin has no `Origin`.
+            let hosts = &self.admin.broker.security.config.hosts;
+            let named = request.headers().get(HOST);
+            if identity.needs_host_check()
+                && named.is_some_and(|host| !hosts.allows(host.as_bytes()))
+            {
+                return Err(Status::permission_denied(AllowedHosts::REFUSAL));
             }
 
             let headers = request.into_parts().0.headers;

@@ -1,6 +1,6 @@
 //! The security requirements for incoming connections. `docs/security.md` describes them for operators.
 
-use super::PeerName;
+use super::{AllowedHosts, PeerName};
 use raftline_security::mapping::PrincipalRules;
 use raftline_security::sasl::Mechanism;
 use raftline_security::tokens::TokenRules;
@@ -40,8 +40,7 @@ pub struct SecurityConfig {
     pub connections: ConnectionLimits,
     /// Whether a listener without authentication may bind an address other than loopback.
     pub insecure_listen: bool,
-    /// The host names by which browsers may reach the HTTP listener, in lower case. `*.` at the start matches subdomains.
-    pub http_allowed_hosts: Vec<String>,
+    pub hosts: AllowedHosts,
 }
 
 /// A listener's TLS and SASL requirements, as selected by the scheme of its address, such as `sasl+tls://`.
@@ -122,12 +121,6 @@ pub struct ConnectionLimits {
 }
 
 impl SecurityConfig {
-    /// Returns whether any website could use the HTTP listener, by pointing its own name at the broker's address.
-    #[must_use]
-    pub fn http_needs_host_check(&self) -> bool {
-        !self.http.authenticates() && !self.http.needs_tls()
-    }
-
     /// Returns whether a caller that knows the cluster's name is accepted as a broker without a broker certificate.
     /// This is never allowed if the gRPC port requires authentication or enforces ACLs. Brokers have all permissions,
     /// so a client could otherwise bypass those checks by posing as a broker.

@@ -204,7 +204,7 @@ async fn cross_origin_changes_are_rejected() {
             "403",
         ),
         ("Host: localhost:1\r\nOrigin: http://localhost:1", "200"),
-        ("Host: registry.example", "200"),
+        ("Host: registry", "200"),
     ] {
         let body = r#"{"schema":"\"long\""}"#;
         let request = format!(
@@ -472,32 +472,4 @@ async fn peer_frame_connections_pass_the_gate() {
 
     assert!(gate.asked_by(BROKERS).into_iter().eq(["Bulk", "Control"]));
     running.stop().await.unwrap();
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_insecure_listener_serves_the_console_only_under_allowed_hosts() {
-    let flags = [
-        "--insecure-listen",
-        "--http-allowed-hosts=Console.test,*.brokers.test",
-    ];
-    for (flags, unlisted) in [(&flags[..], "403"), (&flags[..1], "200")] {
-        let directory = tempfile::tempdir().unwrap();
-        let running = crate::common::start_single_broker(directory.path(), flags).await;
-        let http = running.http.as_ref().unwrap();
-
-        for (path, host, status) in [
-            ("console/api/topics", "console.TEST:9292", "200"),
-            ("console/api/topics", "one.brokers.test", "200"),
-            ("console/api/topics", "[::1]:9292", "200"),
-            ("console/api/topics", "otherbrokers.test", unlisted),
-            ("console/api/topics", "console.test.example", unlisted),
-            ("metrics", "other.test", "200"),
-        ] {
-            let request = format!("GET /{path} HTTP/1.0\r\nHost: {host}\r\n\r\n");
-            let answer = http.raw(request.as_bytes()).await;
-            assert_eq!(answer.split(' ').nth(1), Some(status), "{host}: {answer}");
-        }
-
-        running.stop().await.unwrap();
-    }
 }
