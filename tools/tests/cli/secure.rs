@@ -8,6 +8,7 @@ use raftline_client::{
 };
 use raftline_proto::access::ScramMechanism;
 use raftline_security::dev::TokenIssuer;
+use raftline_security::tls;
 use raftline_tests::event;
 use raftline_wait::eventually;
 use rustix::process::Signal;
@@ -489,6 +490,8 @@ fn acls_of_groups_are_created_tested_listed_and_deleted() {
         "--oauth-issuer=i",
         "--oauth-audience=a",
         "--oauth-groups-claim=groups",
+        "--acls=enforce",
+        "--super-users=User:ANONYMOUS",
     ]);
     broker.line("acl create Group:eng read topic:t");
     broker.line("acl create Group:CN=guests,O=x all topic:* --deny");
@@ -629,4 +632,138 @@ fn producer_throttled_beyond_its_timeout_does_not_fail() {
         &["produce", "t", "--timeout", "4"],
         format!("{:1023}\n", 0).repeat(6 << 10).as_bytes(),
     );
+}
+
+#[test]
+fn acls_that_are_not_enforced_deny_nothing() {
+    let mut broker = Broker::start_with(&["--acls=log"]);
+    let test = "acl test ann read topic:t";
+    broker.line("acl create ann read topic:t --deny");
+    assert_eq!(broker.line(test)["acl"]["permission"], "deny");
+
+    broker.kill_and_restart();
+    assert_eq!(broker.line(test)["allowed"], true);
+
+    let create = ["acl", "create", "bob", "read", "topic:t", "--deny"];
+    let message = broker.failure(&create, b"", "invalid_request");
+    assert!(message.contains("--acls enforce"), "{message}");
+
+    broker.line("acl delete ann read topic:t --deny");
+    assert_eq!(broker.line("acl list"), serde_json::json!([]));
+}
+
+#[test]
+fn a_certificate_from_a_removed_ca_is_reported() {
+    let folder = tempfile::tempdir().unwrap();
+    let [old, new] = ["old", "new"].map(|name| {
+        let path = folder.path().join(name);
+        let mut command = cli_command();
+        command.args(["cert", "dev", "--out"]).arg(&path);
+        assert!(command.output().unwrap().status.success());
+        path
+    });
+
+    let files = [
+        ("ca", "ca.pem"),
+        ("cert", "node-1.pem"),
+        ("key", "node-1.key"),
+    ];
+    let flags = files.map(|(option, file)| format!("--tls-{option}={}", old.join(file).display()));
+    let mut flags = Vec::from_iter(flags.iter().map(String::as_str));
+    flags.push("--peer-tls=required");
+    let check = || {
+        let mut command = cli_command();
+        command.args(["broker", "--dev", "--check", "--join=127.0.0.1:1"]);
+        command.args(&flags).output().unwrap().status.code()
+    };
+
+    let broker = Broker::start_with(&flags);
+    let warnings = || broker.healthy_report()["warnings"].to_string();
+    assert!(!warnings().contains("node-1.pem"));
+    assert_eq!(check(), Some(0));
+
+    std::fs::copy(new.join("ca.pem"), old.join("ca.pem")).unwrap();
+    assert_eq!(check(), Some(2));
+    eventually_contains("node-1.pem", warnings);
+}
+
+#[test]
+fn listeners_without_a_login_answer_only_under_known_host_names() {
+    let broker = Broker::start_with(&[
+        "--insecure-listen",
+        "--advertise-http=own.example:9292",
+        "--http-allowed-hosts=Console.example,*.brokers.example",
+    ]);
+    let unlisted = Broker::start_with(&["--insecure-listen"]);
+
+    let assert_status = |broker: &Broker, host: &str, status: &str| {
+        for (listener, path) in [
+            ("http", "console/api/topics"),
+            ("http", "schemas"),
+            ("http", "metrics"),
+            ("etcd", "metrics"),
+        ] {
+            let file = broker.data().join(format!("data/{listener}.addr"));
+            let address = std::fs::read_to_string(file).unwrap();
+            let mut stream = std::net::TcpStream::connect(address.trim()).unwrap();
+            let request = format!("GET /{path} HTTP/1.0\r\nHost: {host}\r\n\r\n");
+            stream.write_all(request.as_bytes()).unwrap();
+
+            let mut answer = String::new();
+            stream.read_to_string(&mut answer).unwrap();
+            assert_eq!(
+                answer.split(' ').nth(1),
+                Some(status),
+                "{listener} {path} {host}: {answer}"
+            );
+            assert!(
+                status == "200" || answer.contains("--http-allowed-hosts"),
+                "{answer}"
+            );
+        }
+    };
+
+    for host in ["rebound.example", "rebound.example.:9292", "local.example"] {
+        assert_status(&unlisted, host, "403");
+    }
+    for host in [
+        "[::1]:9292",
+        "10.0.0.1",
+        "kafka:9292",
+        "a.default.svc",
+        "a.ec2.internal",
+    ] {
+        assert_status(&unlisted, host, "200");
+    }
+    for host in ["console.EXAMPLE:9292", "one.brokers.example", "own.example"] {
+        assert_status(&broker, host, "200");
+    }
+    for host in ["otherbrokers.example", "console.example.example"] {
+        assert_status(&broker, host, "403");
+    }
+}
+
+#[test]
+fn a_silent_address_does_not_hide_the_others() {
+    let mut cluster = SecuredCluster::start();
+    cluster.three.kill(1);
+    let flags = cluster.flags(1, "optional+tls", "--peer-tls=optional");
+    cluster
+        .three
+        .start_one(1, &Vec::from_iter(flags.split(' ')));
+
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = &cluster.three.addresses[0];
+    let targets = [silent.local_addr().unwrap(), address.parse().unwrap()];
+    let config = Arc::new(tls::client_config(Some(&cluster.folder.join("ca.pem")), None).unwrap());
+
+    let runtime = Runtime::new().unwrap();
+    eventually("a connection to the second address", || {
+        runtime.block_on(async {
+            let connecting = tls::connect_to_any(&targets, address, Some(Arc::clone(&config)));
+            let connected =
+                tokio::time::timeout(std::time::Duration::from_secs(5), connecting).await;
+            connected.map_err(std::io::Error::from)?.map(drop)
+        })
+    });
 }

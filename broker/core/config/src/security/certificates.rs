@@ -11,9 +11,10 @@ use raftline_proto::time::Timestamp;
 use raftline_security::certificate::{Holder, node_uri};
 use raftline_security::digest::sha256;
 use raftline_security::files::{self, FileError};
-use raftline_security::rustls::ServerConfig;
+use raftline_security::rustls::pki_types::UnixTime;
 use raftline_security::rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use raftline_security::rustls::sign::{CertifiedKey, SingleCertAndKey};
+use raftline_security::rustls::{CertificateError, Error, ServerConfig};
 use raftline_security::tls::provider;
 use raftline_security::trust::{self, ClientAuth, TrustStore};
 use std::path::{Path, PathBuf};
@@ -125,9 +126,16 @@ impl Certificates {
             ))
         });
         let mut warnings: Vec<_> = expiring.chain(self.reload_error.get()).collect();
+        warnings.extend(self.untrusted_chain());
 
         warnings.dedup();
         warnings
+    }
+
+    /// Explains why this broker's own CA file rejects its certificate. Brokers share their CAs, so the others then reject
+    /// it too, but only once their open connections have ended.
+    pub fn untrusted_chain(&self) -> Option<String> {
+        self.loaded.load().untrusted_chain(&self.files)
     }
 
     /// Reloads the files on SIGHUP and when they change. Comparing contents also detects a replaced symlink, which is
@@ -236,7 +244,33 @@ impl LoadedFiles {
                 .extend(first.map(|at| (role, path.clone(), at)));
         }
 
+        // The files are used anyway. Keeping the former ones would keep trusting a CA that was removed.
+        if let Some(problem) = loaded.untrusted_chain(files) {
+            tracing::warn!("{problem}");
+        }
+
         Ok(loaded)
+    }
+
+    fn untrusted_chain(&self, files: &TlsFiles) -> Option<String> {
+        let PeerCredentials { own, trusted } = self.to_peers.as_ref()?;
+        let (certificate, chain) = own.cert.split_first()?;
+
+        let verified = trusted.verify_server_chain(certificate, chain, UnixTime::now());
+        let cause = match verified.err()? {
+            // Expiry has its own warning.
+            Error::InvalidCertificate(
+                CertificateError::Expired | CertificateError::ExpiredContext { .. },
+            ) => return None,
+            cause => cause,
+        };
+
+        Some(format!(
+            "new connections between brokers will fail, because the CAs in {} do not accept this broker's \
+             certificate {} ({cause}). Replace the certificate, or add its CA to --tls-ca on every broker",
+            files.authorities.as_ref()?.display(),
+            files.peer.0.display()
+        ))
     }
 }
 
