@@ -38,14 +38,20 @@ pub fn run(args: impl IntoIterator<Item = OsString>) -> ExitCode {
     }
     .register();
 
-    let parsed = config::parse(args);
-    let mut unread = config::unknown_variable_warnings();
+    let mut parsed = config::parse(args);
+    let mut unread = Vec::new();
+    match config::check_variables(config::Program::Broker) {
+        Ok(warnings) => unread = warnings,
+        Err(_) if matches!(parsed, Err(ConfigError::CommandLine(_))) => {}
+        Err(error) => parsed = Err(error),
+    }
+
     if let Ok(Invocation::Run(config) | Invocation::Check(config)) = &parsed {
         unread.extend(config::ignored_kafka_variable_warnings(config));
     }
 
     if !matches!(parsed, Ok(Invocation::Run(_))) {
-        // Print these first, because a misspelt variable may be the cause of the other errors.
+        // Print these first, because an ignored variable may be the cause of the other errors.
         for line in unread.iter() {
             print_error(line);
         }
@@ -96,6 +102,15 @@ fn check(config: &Config) -> Result<(), Box<dyn std::error::Error>> {
         .build()?;
     let security = runtime.block_on(server::prepare(config))?;
     server::open_bucket(config)?;
+
+    let has_peers = config.peers.len() > 1 || !config.join.is_empty();
+    if has_peers
+        && let Some(certificates) = &security.certificates
+        && let Some(problem) = certificates.untrusted_chain()
+    {
+        return Err(problem.into());
+    }
+
     for warning in security.warnings(clock::Clock::start().now().wall).iter() {
         print_error(warning);
     }

@@ -196,6 +196,42 @@ fn unreadable_input_error_names_the_file() {
 }
 
 #[test]
+fn a_misspelt_variable_stops_the_program_that_would_read_it() {
+    for (line, variable, status) in [
+        ("broker --dev --check", "RAFTLINE_ACL", 2),
+        ("broker --dev --check", "RAFTLINE_BROKER", 0),
+        ("broker --dev --check", "RAFTLINE_SERVICE_HOST", 0),
+        ("broker --help", "RAFTLINE_ACL", 0),
+        ("generate alerts", "RAFTLINE_BROKER", 1),
+        ("generate alerts", "RAFTLINE_ACL", 0),
+    ] {
+        let mut command = cli_command();
+        command.args(line.split(' ')).env(variable, "enforce");
+
+        let output = command.output().expect("the binary runs");
+        assert_eq!(output.status.code(), Some(status), "{variable}: {line}");
+    }
+}
+
+#[test]
+fn a_kafka_variable_that_decides_about_data_is_never_ignored() {
+    for (name, value) in [
+        ("KAFKA_LOG_CLEANUP_POLICY", "compact"),
+        (
+            "KAFKA_CFG_CONTROLLER_QUORUM_BOOTSTRAP_SERVERS",
+            "a:9093,b:9093",
+        ),
+    ] {
+        let mut command = cli_command();
+        command.args(["broker", "--dev", "--kafka-variables", "--check"]);
+
+        let output = command.env(name, value).output().expect("the binary runs");
+        assert_eq!(output.status.code(), Some(2), "{output:?}");
+        assert!(String::from_utf8_lossy(&output.stderr).contains(name));
+    }
+}
+
+#[test]
 fn cli_and_broker_report_invalid_environment_variables() {
     for args in [
         &["log", "dump", "/nonexistent/folder"][..],

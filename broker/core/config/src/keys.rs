@@ -47,11 +47,26 @@ impl Key {
     }
 }
 
-/// The `RAFTLINE_*` environment variables that `raftlined` or `raftline` reads, but that are not configuration keys.
-const OTHER_VARIABLES: [&str; 16] = [
-    raftline_platform::PORTABLE_VARIABLE,
+/// A program that reads `RAFTLINE_*` environment variables.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Program {
+    Broker,
+    Cli,
+}
+
+impl Program {
+    /// Returns whether this program is the one that reads a known variable.
+    pub(crate) fn reads(self, variable: &str) -> bool {
+        CLI_VARIABLES.contains(&variable) == (self == Self::Cli)
+    }
+}
+
+/// The broker's environment variables that are not configuration keys.
+const OTHER_VARIABLES: [&str; 2] = [raftline_platform::PORTABLE_VARIABLE, "RAFTLINE_CONFIG"];
+
+/// The CLI's environment variables.
+const CLI_VARIABLES: [&str; 14] = [
     "RAFTLINE_CONTEXT",
-    "RAFTLINE_CONFIG",
     "RAFTLINE_BROKERS",
     "RAFTLINE_LOG",
     "RAFTLINE_TLS",
@@ -73,6 +88,7 @@ pub fn unknown_variables(names: impl IntoIterator<Item = String>) -> Vec<(String
         .iter()
         .map(Key::variable)
         .chain(OTHER_VARIABLES.map(str::to_owned))
+        .chain(CLI_VARIABLES.map(str::to_owned))
         .collect();
     let unknown = |name: &String| name.starts_with(PREFIX) && !known.contains(name);
 
@@ -597,8 +613,8 @@ pub const KEYS: &[Key] = &[
         ..unset(
             "http-allowed-hosts",
             "HOST",
-            "Host name by which browsers may reach the HTTP listener, such as console.example.com or \
-             *.example.com. IP addresses and localhost are always allowed",
+            "Further host name under which a listener without login or TLS answers HTTP requests, such as \
+             console.example.com or *.example.com. IP addresses, private names and the broker's own names are always allowed",
         )
     },
     unset(
@@ -826,32 +842,40 @@ pub const KEYS: &[Key] = &[
         "256MiB",
         "Memory for uploads, downloads and the cache of records from the bucket. --memory scales the default",
     ),
-    one(
-        "bucket-cleanup-interval-ms",
-        "MS",
-        "86400000",
-        "Interval at which unused objects are deleted from the bucket",
-    ),
+    Key {
+        dev_default: Some("600000"),
+        ..one(
+            "bucket-cleanup-interval-ms",
+            "MS",
+            "86400000",
+            "Interval at which unused objects are deleted from the bucket",
+        )
+    },
     one(
         "backup-interval-ms",
         "MS",
         "300000",
         "Interval between backups to the bucket; 0 disables periodic backups",
     ),
-    one(
-        "backup-retention-ms",
-        "MS",
-        "172800000",
-        "Time for which backups are kept. The newest consistent backup never expires",
-    ),
+    Key {
+        // A development broker's backups share its disk.
+        dev_default: Some("3600000"),
+        ..one(
+            "backup-retention-ms",
+            "MS",
+            "172800000",
+            "Time for which backups are kept. The newest consistent backup never expires",
+        )
+    },
     Key {
         arity: Arity::Switch,
         ..one(
             "backup-all-topics",
             "",
-            "false",
-            "Include every topic in backups, unless it sets raftline.backup=false. Otherwise backups hold \
-             tiered topics, tables, state machines, internal topics and topics with raftline.backup=true",
+            "true",
+            "Include every topic in backups, unless it sets raftline.backup=false. With --backup-all-topics=false, \
+             backups hold only tiered topics, tables, state machines, internal topics and topics with \
+             raftline.backup=true",
         )
     },
     one("log-format", "text|json", "text", "Log output format"),

@@ -37,7 +37,7 @@ pub use bucket_options::{
     BucketLocation, BucketOptions, CloudLocation, CredentialSource, MissingRoot, Provider,
 };
 pub use kafka_settings::TopicConfigDefaults;
-pub use keys::{Arity, KEYS, Key};
+pub use keys::{Arity, KEYS, Key, Program};
 pub use listeners::KafkaListener;
 pub use process_role::ProcessRole;
 pub use sources::{Origin, Values, command};
@@ -197,6 +197,11 @@ pub enum ConfigError {
         /// The most similar known key.
         nearest: Option<&'static str>,
     },
+    /// The environment sets an unknown variable that resembles a known one.
+    #[error(
+        "the environment sets {name}, which is not a known setting: did you mean {nearest}? Correct or unset it"
+    )]
+    MisspeltVariable { name: String, nearest: String },
     /// A program sets an unknown option.
     #[error(
         "unknown option `{name}`: {}docs/configuration.md lists every option",
@@ -282,26 +287,29 @@ fn parse_with(
     })
 }
 
-/// Returns a warning for each `RAFTLINE_*` environment variable that is not a known setting. Without the warning, a
-/// misspelt variable would go unnoticed until the setting is needed.
-#[must_use]
-pub fn unknown_variable_warnings() -> Vec<String> {
+/// Returns a warning for each `RAFTLINE_*` environment variable that is not a known setting.
+///
+/// # Errors
+/// A variable resembles one that `program` reads. Ignoring it could turn off a guard, or select another cluster.
+pub fn check_variables(program: Program) -> Result<Vec<String>, ConfigError> {
     let names = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
-    let line = |(name, nearest): (String, Option<String>)| match nearest {
-        Some(nearest) => {
-            format!(
-                "the environment sets {name}, which is not a known setting and is ignored: did you mean {nearest}?"
-            )
-        }
-        None => format!(
-            "the environment sets {name}, which is not a known setting and is ignored: unset it"
-        ),
-    };
 
-    keys::unknown_variables(names)
-        .into_iter()
-        .map(line)
-        .collect()
+    let mut warnings = Vec::new();
+    for (name, nearest) in keys::unknown_variables(names) {
+        let advice = match nearest {
+            Some(nearest) if program.reads(&nearest) => {
+                return Err(ConfigError::MisspeltVariable { name, nearest });
+            }
+            Some(nearest) => format!("did you mean {nearest}?"),
+            None => "unset it".to_owned(),
+        };
+
+        warnings.push(format!(
+            "the environment sets {name}, which is not a known setting and is ignored: {advice}"
+        ));
+    }
+
+    Ok(warnings)
 }
 
 /// Returns a warning for each `KAFKA_*` environment variable that `--kafka-variables` does not translate, or that

@@ -9,6 +9,7 @@ use super::{Origin, Value, Values};
 use crate::ConfigError;
 use crate::keys::Key;
 use std::ffi::OsString;
+use std::net::UdpSocket;
 
 const PREFIX: &str = "KAFKA_";
 
@@ -21,6 +22,45 @@ const AUXILIARY_PROPERTIES: [&str; 3] = [
     "listener.security.protocol.map",
     "process.roles",
 ];
+
+/// The properties that decide which records are kept or accepted, and for which the broker has no option. Each has the
+/// value with which Kafka behaves as Raftline does, and the topic config to set instead.
+const TOPIC_PROPERTIES: [(&str, &str, &str); 8] = [
+    ("log.cleanup.policy", "delete", "cleanup.policy"),
+    ("log.cleaner.enable", "true", "cleanup.policy"),
+    (
+        "log.cleaner.delete.retention.ms",
+        "86400000",
+        "delete.retention.ms",
+    ),
+    (
+        "log.cleaner.min.compaction.lag.ms",
+        "0",
+        "min.compaction.lag.ms",
+    ),
+    (
+        "log.cleaner.max.compaction.lag.ms",
+        NO_LIMIT,
+        "max.compaction.lag.ms",
+    ),
+    (
+        "log.message.timestamp.type",
+        "CreateTime",
+        "message.timestamp.type",
+    ),
+    (
+        "log.message.timestamp.before.max.ms",
+        NO_LIMIT,
+        "message.timestamp.before.max.ms",
+    ),
+    (
+        "log.message.timestamp.after.max.ms",
+        "3600000",
+        "message.timestamp.after.max.ms",
+    ),
+];
+
+const NO_LIMIT: &str = "9223372036854775807";
 
 /// A variable that sets one of Kafka's broker properties.
 struct Variable {
@@ -62,6 +102,7 @@ pub(super) fn translate(
         environment,
     };
 
+    translation.check_topic_properties()?;
     translation.equivalents();
     translation.retention();
     translation.membership()?;
@@ -89,6 +130,7 @@ pub(crate) fn ignored(values: &Values, names: impl Iterator<Item = String>) -> V
 
     let mut used: Vec<String> = AUXILIARY_PROPERTIES
         .into_iter()
+        .chain(TOPIC_PROPERTIES.map(|(property, ..)| property))
         .flat_map(spellings)
         .collect();
     for value in values.0.values() {
@@ -126,6 +168,22 @@ impl Translation<'_> {
     fn set(&mut self, key: &'static str, texts: Vec<String>, source: &Variable) {
         let origin = Origin::Environment(source.name.clone());
         self.values.0.entry(key).or_insert(Value { texts, origin });
+    }
+
+    fn check_topic_properties(&self) -> Result<(), ConfigError> {
+        for (property, fixed, config) in TOPIC_PROPERTIES {
+            if let Some(variable) = self.get(property)
+                && !variable.text.eq_ignore_ascii_case(fixed)
+            {
+                let why = format!(
+                    "the broker has no option for {property}, so topics would not behave as in Kafka. Remove the \
+                     variable, and set {config} on each topic or as a cluster-wide default"
+                );
+                return Err(variable.refusal("kafka-variables", why));
+            }
+        }
+
+        Ok(())
     }
 
     fn equivalents(&mut self) {
@@ -172,13 +230,20 @@ impl Translation<'_> {
             }
         }
 
-        let voters = self.get("controller.quorum.voters");
+        // The second variable is Bitnami's, for a dynamic quorum.
+        let voters = self
+            .get("controller.quorum.voters")
+            .or(self.get("initial.controllers"));
+        let id = self.get("node.id").or(self.get("broker.id"));
         let members = match &voters {
             Some(voters) => members(voters)?,
-            None => Vec::new(),
+            None => {
+                self.check_single_broker(id.as_ref())?;
+                Vec::new()
+            }
         };
 
-        let Some(variable) = self.get("node.id").or(self.get("broker.id")) else {
+        let Some(variable) = id else {
             return match voters {
                 Some(voters) if members.len() > 1 => {
                     let why = "this broker has no id. Set KAFKA_NODE_ID to one of the voters' ids";
@@ -223,13 +288,60 @@ impl Translation<'_> {
 
         Ok(())
     }
+
+    /// Rejects the variables by which Kafka's brokers find each other without a list of ids. Each broker would form a
+    /// cluster of its own.
+    fn check_single_broker(&self, id: Option<&Variable>) -> Result<(), ConfigError> {
+        if self.values.get("peer").is_some() || self.values.get("join").is_some() {
+            return Ok(());
+        }
+
+        let refusal = |variable: Variable| {
+            let why = "Raftline cannot find other brokers this way, so each would form its own cluster. List all \
+                       brokers in KAFKA_CONTROLLER_QUORUM_VOTERS, as ID@HOST:PORT. If this is the only broker, remove \
+                       this variable";
+            Err(variable.refusal("peer", why.to_owned()))
+        };
+
+        if let Some(servers) = self.get("controller.quorum.bootstrap.servers")
+            && (servers.items().count() > 1 || !servers.items().all(is_this_machine))
+        {
+            return refusal(servers);
+        }
+
+        // ZooKeeper's address says nothing about other brokers, but a higher id or a replicated topic does.
+        let is_above_one = |variable: &Variable| variable.text.parse().is_ok_and(|it: u32| it > 1);
+        let factors = [
+            "default.replication.factor",
+            "offsets.topic.replication.factor",
+        ];
+        let is_replicated = factors
+            .iter()
+            .any(|property| self.get(property).as_ref().is_some_and(is_above_one));
+        if let Some(zookeeper) = self.get("zookeeper.connect")
+            && (is_replicated || id.is_some_and(is_above_one))
+        {
+            return refusal(zookeeper);
+        }
+
+        Ok(())
+    }
 }
 
-/// Returns the id and the host of each voter.
+/// Returns whether the host of `HOST:PORT` is this machine. Only then can a socket be bound to it.
+fn is_this_machine(address: &str) -> bool {
+    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+    UdpSocket::bind((host.trim_matches(['[', ']']), 0)).is_ok()
+}
+
+/// Returns the id and the host of each `ID@HOST:PORT`, which may be followed by `:DIRECTORY_ID`.
 fn members(voters: &Variable) -> Result<Vec<(u32, String)>, ConfigError> {
     let parse = |item: &str| {
         let (id, address) = item.split_once('@')?;
-        let (host, _) = address.rsplit_once(':')?;
+        let (mut host, last) = address.rsplit_once(':')?;
+        if last.parse::<u16>().is_err() {
+            (host, _) = host.rsplit_once(':')?;
+        }
         Some((id.parse().ok()?, host.to_owned()))
     };
 

@@ -144,6 +144,29 @@ fn ids_that_start_at_zero_become_one_higher() {
 }
 
 #[test]
+fn a_dynamic_quorum_forms_one_cluster() {
+    let config = config(
+        "KAFKA_CFG_NODE_ID=0
+         KAFKA_CFG_CONTROLLER_QUORUM_BOOTSTRAP_SERVERS=a:9093,b:9093
+         KAFKA_INITIAL_CONTROLLERS=0@a:9093:AAAAAAAAQACAAAAAAAAAAQ,1@b:9093:AAAAAAAAQACAAAAAAAAAAg",
+    );
+
+    assert_eq!(config.node, NodeId(1));
+    assert_eq!(Vec::from_iter(config.peers.values()), ["a:9192", "b:9192"]);
+}
+
+#[test]
+fn variables_that_fit_a_single_broker_are_accepted() {
+    for lines in [
+        "KAFKA_CONTROLLER_QUORUM_BOOTSTRAP_SERVERS=127.0.0.1:9093\nKAFKA_NODE_ID=5",
+        "KAFKA_ZOOKEEPER_CONNECT=zookeeper:2181\nKAFKA_BROKER_ID=1\nKAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR=1",
+        "KAFKA_LOG_CLEANUP_POLICY=delete",
+    ] {
+        assert_eq!(config(lines).peers.len(), 1, "{lines}");
+    }
+}
+
+#[test]
 fn a_secured_listener_is_refused_however_it_is_written() {
     for lines in [
         "KAFKA_LISTENERS=SASL_PLAINTEXT://:9092",
@@ -184,6 +207,27 @@ fn a_variable_without_a_translation_is_named_with_the_cause() {
             "not among the voters",
         ),
         ("KAFKA_NODE_ID=one", "a whole number"),
+        ("KAFKA_LOG_CLEANUP_POLICY=compact", "set cleanup.policy"),
+        (
+            "KAFKA_CFG_LOG_CLEANER_MIN_COMPACTION_LAG_MS=60000",
+            "set min.compaction.lag.ms",
+        ),
+        (
+            "KAFKA_CONTROLLER_QUORUM_BOOTSTRAP_SERVERS=a:9093,b:9093",
+            "its own cluster",
+        ),
+        (
+            "KAFKA_CONTROLLER_QUORUM_BOOTSTRAP_SERVERS=192.0.2.1:9093",
+            "its own cluster",
+        ),
+        (
+            "KAFKA_ZOOKEEPER_CONNECT=z:2181\nKAFKA_BROKER_ID=2",
+            "its own cluster",
+        ),
+        (
+            "KAFKA_ZOOKEEPER_CONNECT=z:2181\nKAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR=3",
+            "its own cluster",
+        ),
         ("KAFKA_NUM_PARTITIONS=0", "a whole number from 1"),
     ] {
         let message = parse(&ARGUMENTS, lines).unwrap_err();
