@@ -49,6 +49,9 @@ pub fn run() -> ExitCode {
     if let Some(args) = broker::BrokerArgs::from_link() {
         return broker::run(args);
     }
+    if let Some(code) = lock::guard::run_if_started() {
+        return code;
+    }
 
     let matches = Cli::command()
         .try_get_matches()
@@ -68,8 +71,8 @@ pub fn run() -> ExitCode {
         return fail(&error);
     }
 
-    for line in raftline_broker::config::unknown_variable_warnings() {
-        output::note(&format!("warning: {line}"));
+    if let Err(error) = check_variables() {
+        return fail(&error);
     }
 
     let runtime = match tokio::runtime::Builder::new_multi_thread()
@@ -229,6 +232,18 @@ fn report_failure(error: &anyhow::Error, format: OutputFormat) -> ExitCode {
     }
 
     ExitCode::FAILURE
+}
+
+fn check_variables() -> anyhow::Result<()> {
+    let warnings = raftline_broker::config::check_variables(raftline_broker::config::Program::Cli)
+        .map_err(anyhow::Error::from)
+        .or_code(Code::InvalidArgument)?;
+
+    for line in warnings {
+        output::note(&format!("warning: {line}"));
+    }
+
+    Ok(())
 }
 
 fn log_to_stderr() -> anyhow::Result<()> {

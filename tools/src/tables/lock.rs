@@ -1,8 +1,10 @@
 //! `raftline lock`: runs a command while holding a lock, and stops the command if the lock is lost.
 
+pub(crate) mod guard;
 mod listing;
 mod process_tree;
 mod signals;
+mod supervision;
 
 use crate::support::failure::{Code, failure};
 use crate::support::global_options::GlobalOptions;
@@ -10,13 +12,13 @@ use crate::support::output::{note, printable};
 use anyhow::Context as _;
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
-use process_tree::ProcessTree;
 use raftline_client::{Client, ErrorCode, Lock, NewTable, TableError};
 use signals::ForwardedSignals;
 use std::ffi::OsString;
-use std::io::ErrorKind;
-use std::process::{Command, ExitCode};
+use std::path::Path;
+use std::process::ExitCode;
 use std::time::Duration;
+use supervision::{CommandEnd, new_tree, supervise};
 
 /// The options of `raftline lock`.
 #[derive(Debug, Args)]
@@ -60,6 +62,11 @@ pub async fn run(common: &GlobalOptions, args: LockArgs) -> anyhow::Result<ExitC
         listing::list(common, &client, &args.table).await?;
         return Ok(ExitCode::SUCCESS);
     };
+
+    // The path is lost if an upgrade replaces the program during the wait for the lock.
+    let raftline = std::env::current_exe().context(
+        "the command was not run, because the path of the `raftline` program is unknown",
+    )?;
 
     let name = printable(lock_name);
     let ttl = Duration::from_secs(args.ttl);
@@ -114,7 +121,7 @@ pub async fn run(common: &GlobalOptions, args: LockArgs) -> anyhow::Result<ExitC
     let result = tokio::select! {
         biased;
         signal = signals.stop_requested() => Ok(signal_exit_code(signal.as_raw())),
-        () = std::future::ready(()) => supervise(&args, &lock, &mut signals).await,
+        () = std::future::ready(()) => run_command(&raftline, &args, &lock, &mut signals).await,
     };
 
     if let Err(error) = lock.release().await {
@@ -146,13 +153,16 @@ async fn ensure_table(client: &Client, table: &str) -> anyhow::Result<()> {
 }
 
 /// Runs the command until it exits or the lock is lost, and returns the exit code for this process.
-async fn supervise(
+async fn run_command(
+    raftline: &Path,
     args: &LockArgs,
     lock: &Lock,
     signals: &mut ForwardedSignals,
 ) -> anyhow::Result<u8> {
-    let mut command = Command::new(&args.command[0]);
-    command.args(&args.command[1..]);
+    // If this process is killed, the command must end before the lease does.
+    let grace = Duration::from_secs(args.kill_after);
+    let orphan_grace = grace.min(Duration::from_secs(args.ttl) / 3);
+    let mut command = guard::command(raftline, orphan_grace, &args.command);
 
     // The prefix RAFTLINE_ would make a nested `raftline` warn about unknown settings.
     command
@@ -160,53 +170,27 @@ async fn supervise(
         .env("LOCK_KEY", lock.key());
     command.env("LOCK_FENCING_TOKEN", lock.token().to_string());
 
-    let mut tree = ProcessTree::new().context(
-        "the command was not run, because raftline may not supervise child processes here. Run it outside the \
-         sandbox, or allow the `prctl` system call. The system reported",
-    )?;
-    if let Err(error) = tree.spawn(&mut command) {
-        note(&format!(
-            "error: cannot run `{}`: {error}",
-            args.command[0].display()
-        ));
-        return Ok(if error.kind() == ErrorKind::NotFound {
-            NOT_FOUND
-        } else {
-            NOT_EXECUTABLE
-        });
-    }
-
-    let grace = Duration::from_secs(args.kill_after);
-    let mut is_stopping = false;
-    loop {
-        tokio::select! {
-            // If both have happened, the command may have done some of its work without the lock.
-            biased;
-            () = lock.lost() => {
-                // Signal first, because writing to stderr can block.
+    let mut tree = new_tree()?.with_guard();
+    match supervise(&mut tree, &mut command, signals, lock.lost()).await {
+        CommandEnd::Exited {
+            code,
+            was_interrupted,
+        } => {
+            if was_interrupted {
                 tree.stop(grace).await;
-                note(&format!(
-                    "error: the command was stopped, because the lock `{}` was lost. Either the lock could \
-                     not be renewed within --ttl, or someone deleted it. If this repeats, check `raftline \
-                     cluster health` and increase --ttl",
-                    printable(args.name.as_deref().unwrap_or_default())
-                ));
-                return Ok(LOCK_LOST);
             }
-            signal = signals.received() => {
-                is_stopping |= signals::requests_stop(signal);
-                if !signals::came_from_terminal(signal) {
-                    tree.signal_command(signal);
-                }
-            }
-            status = tree.command_exit() => {
-                if is_stopping {
-                    // A shell that a signal has ended leaves its children running, and they would lose the lock.
-                    tree.stop(grace).await;
-                }
-                let code = status.exit_status().and_then(|code| u8::try_from(code).ok());
-                return Ok(code.or(status.terminating_signal().map(signal_exit_code)).unwrap_or(1));
-            }
+            Ok(code)
+        }
+        CommandEnd::Unlocked => {
+            // Signal first, because writing to stderr can block.
+            tree.stop(grace).await;
+            note(&format!(
+                "error: the command was stopped, because the lock `{}` was lost. Either the lock could not be \
+                 renewed within --ttl, or someone deleted it. If this repeats, check `raftline cluster health` \
+                 and increase --ttl",
+                printable(args.name.as_deref().unwrap_or_default())
+            ));
+            Ok(LOCK_LOST)
         }
     }
 }
@@ -221,7 +205,3 @@ const LOCK_TAKEN: u8 = 10;
 
 /// The exit code if the lock is lost while the command runs.
 const LOCK_LOST: u8 = 11;
-
-/// The exit codes of shells for a command that cannot be started.
-const NOT_EXECUTABLE: u8 = 126;
-const NOT_FOUND: u8 = 127;

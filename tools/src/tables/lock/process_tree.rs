@@ -19,6 +19,8 @@ pub(super) struct ProcessTree {
     /// Children that this process had before the command, such as the `tee` of a shell's `> >(tee log)`.
     unrelated: Vec<Pid>,
     child_exits: unix::Signal,
+    /// True if `command` is a guard, which would pass SIGTERM on to a process that has already received it.
+    has_guard: bool,
 }
 
 impl ProcessTree {
@@ -32,7 +34,13 @@ impl ProcessTree {
             command: None,
             unrelated,
             child_exits: unix::signal(SignalKind::child())?,
+            has_guard: false,
         })
+    }
+
+    pub(super) const fn with_guard(mut self) -> Self {
+        self.has_guard = true;
+        self
     }
 
     pub(super) fn spawn(&mut self, command: &mut Command) -> io::Result<()> {
@@ -90,9 +98,12 @@ impl ProcessTree {
 
         while let Some(parent) = parents.pop() {
             for child in others.extract_if(.., |process| process.parent == parent) {
+                let is_guard = self.has_guard && self.command == Some(child.id);
                 for signal in signals {
-                    // The process may have exited since the scan.
-                    _ = kill_process(child.id, *signal);
+                    if !is_guard || *signal != Signal::TERM {
+                        // The process may have exited since the scan.
+                        _ = kill_process(child.id, *signal);
+                    }
                 }
                 parents.push(child.id);
                 count += 1;

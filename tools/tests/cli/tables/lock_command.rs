@@ -173,3 +173,15 @@ async fn a_waiter_whose_lease_ends_never_runs_its_command() {
     waiter.signal(Signal::CONT);
     assert_eq!(waiter.finish(), (Some(1), String::new()));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_command_ends_when_its_holder_is_killed() {
+    let (broker, _, _) = start().await;
+    // The background job is an orphan in another session, and ignores SIGTERM.
+    let script = "(trap '' TERM; setsid sh -c 'echo ready; sleep 30; echo survived' &); sleep 30; echo finished";
+    let mut holder = Contender::start(&broker, "4", script);
+    assert_eq!(holder.line(), "ready");
+
+    holder.signal(Signal::KILL);
+    assert_eq!(holder.finish(), (None, String::new()));
+}
