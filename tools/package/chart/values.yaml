@@ -72,6 +72,9 @@ sasl:
   # "off", "log" or "enforce".
   acls: enforce
 
+# Allows an installation although sasl.enabled is false. Every pod that can reach the brokers can then administer them.
+allowUnauthenticated: false
+
 # A Kafka listener for clients outside Kubernetes, with one Service per broker.
 external:
   enabled: false

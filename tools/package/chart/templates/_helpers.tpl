@@ -113,7 +113,12 @@ cluster: {{ quote $name }}
 hostname-pattern: "{{ $name }}-{id-1}"
 data-dir: /var/lib/raftline/data
 rejoin-after-removal: true
-{{- with include "raftline.tableMemory" . }}
+{{- $hasMemory := hasKey .Values.config "memory" }}
+{{- range .Values.extraEnv }}
+{{- $hasMemory = or $hasMemory (eq .name "RAFTLINE_MEMORY") }}
+{{- end }}
+{{- /* With the option `memory`, the broker gives the tables a part of it. */}}
+{{- with and (not $hasMemory) (include "raftline.tableMemory" .) }}
 table-memory: {{ quote . }}
 {{- end }}
 peer:
@@ -168,8 +173,6 @@ peer-tls: required
 peer-tls-name: "*.{{ $domain }}"
 {{- else }}
 http-allowed-hosts:
-  - {{ quote $name }}
-  - "{{ $name }}.{{ .Release.Namespace }}.svc"
   - "{{ $name }}.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}"
   - "*.{{ $domain }}"
   {{- if (.Values.ingress).enabled }}
@@ -197,6 +200,12 @@ insecure-listen: true
 {{- fail (printf "initialReplicas must stay %d, because other initial brokers could form a second cluster. To scale, change replicas" $before) }}
 {{- end }}
 {{- end }}
+{{- $options := .Files.Lines "files/options.txt" }}
+{{- range $key, $_ := .Values.config }}
+{{- if not (has $key $options) }}
+{{- fail (printf "config.%s is not a broker option of Raftline %s: check its spelling in docs/configuration.md. Set a newer image's options with extraEnv" $key $.Chart.AppVersion) }}
+{{- end }}
+{{- end }}
 {{- with .Values.bucket }}
 {{- if regexMatch "^(?i)(s3|az|gs)://" (.url | default "") }}
 {{- if eq (empty .secretName) (empty .workloadIdentity) }}
@@ -213,6 +222,9 @@ insecure-listen: true
 {{- if and (not .enabled) (or .usersSecretName .adminSecretName) }}
 {{- fail "a Secret is set under sasl, but no login would be required: set sasl.enabled=true" }}
 {{- end }}
+{{- end }}
+{{- if not (or .Values.sasl.enabled .Values.allowUnauthenticated) }}
+{{- fail "without a login, every pod that can reach the brokers could read and delete topics: set sasl.enabled, or allowUnauthenticated" }}
 {{- end }}
 {{- with .Values.external }}
 {{- if and .enabled (not $.Values.sasl.enabled) (not .allowUnauthenticated) }}
