@@ -15,7 +15,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use http_body_util::BodyExt;
 use hyper::body::Body;
-use hyper::header::{HOST, HeaderValue};
+use hyper::header::{HOST, HeaderMap, HeaderValue, RETRY_AFTER};
 use hyper::http::{request, response};
 use hyper::{Request, Uri};
 use parking_lot::Mutex;
@@ -132,6 +132,13 @@ impl Client {
             Connection::start(server, stream).await
         })
     }
+}
+
+/// Returns the pause that a response's `Retry-After` header asks for, unless it is missing or is a date.
+#[must_use]
+pub fn retry_after(headers: &HeaderMap) -> Option<Duration> {
+    let text = headers.get(RETRY_AFTER)?.to_str().ok()?;
+    text.trim().parse().ok().map(Duration::from_secs)
 }
 
 /// Moves the server from a request's URL into its `Host` header, in the form that S3's signature covers.

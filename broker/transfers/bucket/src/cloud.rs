@@ -6,6 +6,7 @@ mod keys;
 mod stores;
 #[cfg(test)]
 mod tests;
+mod throttle;
 mod transport;
 
 use crate::limits::{LISTING_ENTRIES_MAX, LISTING_TIMEOUT, request_timeout};

@@ -35,8 +35,19 @@ pub(crate) const STORE_MESSAGE_CHARS_MAX: usize = 300;
 /// The timeout for resolving a name, connecting and the TLS handshake.
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The pause before a request's only retry.
-pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// The first and the longest pause between two attempts of a request, before jitter of up to as much again.
+pub(crate) const RETRY_PAUSE_MIN: Duration = Duration::from_millis(100);
+pub(crate) const RETRY_PAUSE_MAX: Duration = Duration::from_secs(1);
+
+/// The time for which a request is retried after a network or server error. Its first retry is made in any case.
+pub(crate) const RETRY_TIME: Duration = Duration::from_secs(3);
+
+/// The time for which a request is retried while the store throttles. It is below every [`request_timeout`].
+pub(crate) const THROTTLED_RETRY_TIME: Duration = Duration::from_secs(20);
+
+/// The requests that run at once after the store has throttled one, and the time for which that applies.
+pub(crate) const THROTTLED_REQUESTS_MAX: usize = 4;
+pub(crate) const THROTTLE_TIME: Duration = Duration::from_secs(2);
 
 /// The timeout for all pages of a listing.
 pub(crate) const LISTING_TIMEOUT: Duration = Duration::from_secs(300);

@@ -13,12 +13,11 @@ use crate::limits::{
 use crate::wire::{Budget, CLIENT_ID, Result};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use hyper::{HeaderMap, Request, StatusCode, Uri, header};
+use hyper::{Request, StatusCode, Uri, header};
 use raftline_http_client::{Client, Reuse};
 use raftline_security::Secret;
 use serde_json::Value;
 use std::sync::Arc;
-use std::time::Duration;
 
 /// A client of one schema registry. It follows no redirect, which could lead the login to another host.
 pub struct RegistryClient {
@@ -83,7 +82,8 @@ impl RegistryClient {
             .await?;
         let status = response.head.status;
         if is_busy(status.as_u16()) {
-            let pause = retry_after(&response.head.headers).unwrap_or_default();
+            let pause =
+                raftline_http_client::retry_after(&response.head.headers).unwrap_or_default();
             if status == StatusCode::TOO_MANY_REQUESTS {
                 self.pacer.refused(pause);
             } else {
@@ -137,11 +137,6 @@ impl RegistryClient {
 /// Returns whether an HTTP status asks the client to slow down.
 const fn is_busy(status: u16) -> bool {
     matches!(status, 429 | 503)
-}
-
-fn retry_after(headers: &HeaderMap) -> Option<Duration> {
-    let text = headers.get(header::RETRY_AFTER)?.to_str().ok()?;
-    text.trim().parse().ok().map(Duration::from_secs)
 }
 
 /// Parses JSON after estimating its decoded size, because an object of seven bytes takes hundreds in memory.

@@ -7,7 +7,9 @@ use crate::support::snapshot::take_snapshot;
 use crate::support::units::format_millis;
 use raftline_admin::findings::{self, Finding, FindingCode};
 use raftline_client::Admin;
-use raftline_proto::backup_api::{BucketPartition, BucketTopic, DescribeBucketRequest};
+use raftline_proto::backup_api::{
+    BucketPartition, BucketTopic, DescribeBucketRequest, ListBackupsRequest,
+};
 use serde_json::{Value, json};
 use std::process::ExitCode;
 use std::time::Duration;
@@ -19,8 +21,17 @@ pub(super) async fn run(
     topic: String,
 ) -> anyhow::Result<ExitCode> {
     let request = DescribeBucketRequest { topic };
-    let topics = admin.backup_calls().describe_bucket(&request).await?.topics;
-    let warnings = bucket_warnings(admin).await;
+    let mut topics = admin.backup_calls().describe_bucket(&request).await?.topics;
+    let (failure, warnings) = tokio::join!(bucket_failure(common, admin), bucket_warnings(admin));
+
+    // A partition notices a failure only at its next upload, which may be minutes away.
+    if let Some(failure) = &failure {
+        for partition in topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
+            if partition.error.is_empty() {
+                partition.error.clone_from(failure);
+            }
+        }
+    }
 
     let rows: Vec<_> = topics
         .iter()
@@ -44,6 +55,9 @@ pub(super) async fn run(
         text += &partitions_table(&topic.partitions);
     }
 
+    if let Some(failure) = &failure {
+        text += &format!("\nThe bucket is failing: {failure}\n");
+    }
     for warning in &warnings {
         text += &format!("\nWarning: {warning}\n");
     }
@@ -52,12 +66,22 @@ pub(super) async fn run(
 
     let mut partitions = topics.iter().flat_map(|topic| &topic.partitions);
     Ok(verdict(
-        partitions.all(|partition| partition.error.is_empty()),
+        failure.is_none() && partitions.all(|partition| partition.error.is_empty()),
     ))
 }
 
-/// Returns the faults of the bucket that the brokers know. A partition reports one only at its next upload, which may be
-/// minutes away.
+/// Has a broker list the backups, for which it also reads the marker. Returns the cause if that fails.
+async fn bucket_failure(common: &GlobalOptions, admin: &Admin) -> Option<String> {
+    let calls = admin.backup_calls();
+    let request = ListBackupsRequest {};
+
+    match tokio::time::timeout(common.timeout() * 3 / 4, calls.list_backups(&request)).await {
+        Ok(outcome) => outcome.err().map(|error| error.to_string()),
+        Err(_) => Some("the bucket did not respond in time".to_owned()),
+    }
+}
+
+/// Returns the faults of the bucket that the brokers know.
 async fn bucket_warnings(admin: &Admin) -> Vec<Finding> {
     let Ok(snapshot) = take_snapshot(admin, Instant::now() + WARNINGS_WAIT).await else {
         return Vec::new();

@@ -7,6 +7,7 @@ use hyper::http::response::Parts;
 use raftline_http_client as http_client;
 use raftline_tiering::bucket::BucketError;
 use std::error::Error;
+use std::time::Duration;
 
 /// The cause of a failed request, with the next step.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -47,6 +48,9 @@ pub(super) enum Failure {
     Network(String),
     #[error("the store is failing or overloaded ({0})")]
     Server(String),
+    /// The store asks for fewer requests, and perhaps for a pause.
+    #[error("the store is failing or overloaded ({0})")]
+    Throttled(String, Option<Duration>),
     #[error("the response is too large")]
     Oversized,
     #[error("the request got no valid response. Check --bucket-endpoint and --bucket-credentials")]
@@ -81,7 +85,8 @@ impl Failure {
             _ if status == 401 || CREDENTIAL_CODES.contains(&code) => Self::Credentials(summary),
             (403, _) => Self::Permission(explained),
             (501, _) => Self::BadRequest(explained),
-            (408 | 409 | 429 | 500.., _)
+            (429 | 503, _) => Self::Throttled(explained, http_client::retry_after(&head.headers)),
+            (408 | 409 | 500.., _)
             | (_, "RequestTimeout" | "IncompleteBody" | "XAmzContentSHA256Mismatch") => {
                 Self::Server(explained)
             }
@@ -112,6 +117,7 @@ impl Failure {
             Self::NotDeleted
             | Self::Network(_)
             | Self::Server(_)
+            | Self::Throttled(..)
             | Self::Oversized
             | Self::Unexpected => BucketError::Unavailable(message),
         }

@@ -99,7 +99,7 @@ async fn a_bucket_without_valid_static_keys_does_not_open() {
 }
 
 #[tokio::test]
-async fn failures_name_their_cause_and_are_retried_at_most_once() {
+async fn lasting_failures_name_their_cause_without_a_retry() {
     let store = Fixture::open(Provider::S3, KEYS).await.unwrap();
 
     for (status, code, expected, attempts) in [
@@ -120,7 +120,7 @@ async fn failures_name_their_cause_and_are_retried_at_most_once() {
             1,
         ),
         ("302 No\r\nlocation: /elsewhere", "", "--bucket-endpoint", 1),
-        ("503 No", "SlowDown", "overloaded", 2),
+        ("503 No\r\nretry-after: 3600", "SlowDown", "overloaded", 1),
         (
             "206 Part\r\ncontent-range: bytes 0-1/2",
             "",
@@ -140,6 +140,28 @@ async fn failures_name_their_cause_and_are_retried_at_most_once() {
             "{message}"
         );
         assert_eq!(heads.len(), attempts, "{status}");
+    }
+}
+
+#[tokio::test]
+async fn a_request_outlasts_a_short_failure_of_the_store() {
+    let store = Fixture::open(Provider::S3, KEYS).await.unwrap();
+
+    for (status, attempts) in [("500 No", 3..8), ("429 No\r\nretry-after: 1", 2..3)] {
+        let began = tokio::time::Instant::now();
+        let respond = |_: &str| {
+            if began.elapsed() < Duration::from_millis(900) {
+                (status, "")
+            } else {
+                ("206 Part\r\ncontent-range: bytes 0-3/9", "data")
+            }
+        };
+        let (outcome, heads) = store
+            .answer_each(store.bucket.get("a", 0..4), respond)
+            .await;
+
+        assert_eq!(outcome.unwrap(), "data");
+        assert!(attempts.contains(&heads.len()), "{status}: {heads:?}");
     }
 }
 

@@ -1,12 +1,14 @@
-//! Sends HTTP requests with a timeout on silence, one retry and a bounded response. It follows no redirect, so a store cannot
-//! send the broker to another host.
+//! Sends HTTP requests with a timeout on silence, a back-off and a bounded response. It follows no redirect, so a store
+//! cannot send the broker to another host.
 
 use super::failure::Failure;
+use super::throttle::Throttle;
 use crate::buffer::DownloadBuffer;
 use crate::limits::{
-    BATCH_RESPONSE_BYTES_MAX, CONNECT_TIMEOUT, ERROR_BYTES_MAX, RESPONSE_BYTES_MAX, RETRY_PAUSE,
-    usual_time,
+    BATCH_RESPONSE_BYTES_MAX, CONNECT_TIMEOUT, ERROR_BYTES_MAX, RESPONSE_BYTES_MAX,
+    RETRY_PAUSE_MAX, RETRY_PAUSE_MIN, RETRY_TIME, THROTTLED_RETRY_TIME, usual_time,
 };
+use backon::{ExponentialBuilder, Retryable};
 use bytes::Bytes;
 use hyper::StatusCode;
 use hyper::header::{CONTENT_RANGE, RANGE};
@@ -21,31 +23,70 @@ use raftline_security::tls;
 use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
-use tokio::time::sleep;
+use std::time::Duration;
+use tokio::time::Instant;
 
 /// The HTTP client of `object_store`. Its clones share their connections.
 #[derive(Clone, Debug)]
-pub(super) struct Transport(Arc<Client>);
+pub(super) struct Transport {
+    client: Arc<Client>,
+    throttle: Arc<Throttle>,
+}
 
 impl Transport {
     pub(super) fn new(ca_file: Option<&Path>) -> Result<Self, FileError> {
         let tls = Arc::new(tls::client_config(ca_file, None)?);
-        Ok(Self(Arc::new(Client::new(
-            Some(tls),
-            None,
-            CONNECT_TIMEOUT,
-        ))))
+        Ok(Self {
+            client: Arc::new(Client::new(Some(tls), None, CONNECT_TIMEOUT)),
+            throttle: Arc::new(Throttle::new()),
+        })
     }
 
+    /// Sends a request, and repeats it after a failure that may pass. Every request is safe to repeat, because a key is
+    /// never reused for other bytes.
     async fn send(&self, request: HttpRequest) -> Result<HttpResponse, Failure> {
-        // Every request is safe to repeat, because a key is never reused for other bytes.
-        match self.attempt(request.clone(), Reuse::Allowed).await {
-            Err(Failure::Network(_) | Failure::Server(_)) => {}
-            outcome => return outcome,
-        }
+        let backoff = ExponentialBuilder::new()
+            .with_min_delay(RETRY_PAUSE_MIN)
+            .with_max_delay(RETRY_PAUSE_MAX)
+            .with_jitter()
+            .without_max_times();
 
-        sleep(RETRY_PAUSE).await;
-        self.attempt(request, Reuse::Forbidden).await
+        let mut next_reuse = Reuse::Allowed;
+        let attempt = || {
+            let reuse = std::mem::replace(&mut next_reuse, Reuse::Forbidden);
+            self.throttled_attempt(request.clone(), reuse)
+        };
+
+        let began = Instant::now();
+        let mut has_retried = false;
+        let pause_after = move |failure: &Failure, pause: Option<Duration>| {
+            let is_first = !std::mem::replace(&mut has_retried, true);
+            let (pause, time) = match failure {
+                Failure::Throttled(_, asked) => (pause.max(*asked)?, THROTTLED_RETRY_TIME),
+                // A timeout has used up the time by itself.
+                Failure::Network(_) | Failure::Server(_) if is_first => return pause,
+                Failure::Network(_) | Failure::Server(_) => (pause?, RETRY_TIME),
+                _ => return None,
+            };
+
+            (began.elapsed().saturating_add(pause) <= time).then_some(pause)
+        };
+
+        attempt.retry(backoff).adjust(pause_after).await
+    }
+
+    async fn throttled_attempt(
+        &self,
+        request: HttpRequest,
+        reuse: Reuse,
+    ) -> Result<HttpResponse, Failure> {
+        let _slot = self.throttle.admit().await;
+        let outcome = self.attempt(request, reuse).await;
+
+        if matches!(outcome, Err(Failure::Throttled(..))) {
+            self.throttle.engage();
+        }
+        outcome
     }
 
     async fn attempt(&self, request: HttpRequest, reuse: Reuse) -> Result<HttpResponse, Failure> {
@@ -56,7 +97,7 @@ impl Transport {
             .query()
             .is_some_and(|query| query.split('&').any(|pair| pair == "comp=batch"));
 
-        let mut response = self.0.send(request, reuse, silence_max).await?;
+        let mut response = self.client.send(request, reuse, silence_max).await?;
         if !response.head.status.is_success() {
             let body = match response.read(ERROR_BYTES_MAX).await {
                 Err(error @ Error::Timeout { .. }) => return Err(error.into()),
@@ -77,7 +118,7 @@ impl Transport {
             return Err(Failure::Unexpected);
         }
 
-        let head = self.0.release(response);
+        let head = self.client.release(response);
         Ok(HttpResponse::from_parts(head, body.into()))
     }
 }
