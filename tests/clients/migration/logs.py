@@ -124,7 +124,8 @@ def unclean_election(source: Source, target: Target) -> None:
     link.run("resume")
     assert not link.wait_for_stop(topic, "diverged")["can_accept_gap"]
     assert_same(read(target, topic), original)
-    assert link.run("verify", NOT_HEALTHY)["difference_count"] == 10
+    # Ten records differ, and the source's last ten are not copied.
+    assert link.run("verify", NOT_HEALTHY)["difference_count"] == 11
     copy_again(link, topic)
 
 

@@ -308,3 +308,54 @@ fn a_link_is_awaited_and_watched() {
     let message = target.failure(&words("link describe old --wait"), b"", "invalid_state");
     assert!(message.contains("link resume old"), "{message}");
 }
+
+#[test]
+fn a_paused_link_has_an_unknown_lag_and_fails_its_verification() {
+    let (source, target) = linked_pair();
+    run(&target, "link pause old");
+    eventually("the paused partition", || {
+        run(&target, "link describe old")["topics"][0]["partitions"][0]["state"] == "paused"
+    });
+    run(&source, "produce orders --template x --count 200");
+
+    let link = run(&target, "link describe old");
+    for unknown in [
+        &link["lag"],
+        &link["topics"][0]["lag"],
+        &link["progress"]["percent"],
+    ] {
+        assert!(unknown.is_null(), "{link}");
+    }
+    assert!(target.text(&words("link list"), b"").contains(" ? "));
+
+    let report = found_error(&target, "link verify old");
+    let difference = &report["partitions"][0]["differences"][0];
+    assert_eq!(
+        (&difference["code"], &difference["offset"]),
+        (&json!("not_copied"), &json!(3))
+    );
+
+    // The verification waits for a link that runs.
+    run(&target, "link resume old");
+    assert_eq!(run(&target, "link verify old")["compared_records"], 203);
+}
+
+#[test]
+fn a_verification_names_a_deleted_topic_and_compares_the_others() {
+    let (source, target) = linked_pair();
+    run(&source, "topic create audit -p 1");
+    run(&source, "produce audit --template x --count 3");
+    run(&target, "link update old --topics .*");
+    eventually("the second copy", || {
+        let topics = run(&target, "link describe old")["topics"].clone();
+        (0..2).all(|index| topics[index]["partitions"][0]["copied_end"] == 3)
+    });
+
+    run(&source, "topic delete audit");
+    let report = found_error(&target, "link verify old");
+    assert_eq!(report["compared_records"], 3);
+    assert!(
+        findings(&report["problems"]).contains(&"not_verified audit/0".to_owned()),
+        "{report}"
+    );
+}

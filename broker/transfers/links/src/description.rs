@@ -1,6 +1,7 @@
 //! Lists and describes links from the metadata and the brokers' reports, without contacting a source.
 
 use crate::context::LinkContext;
+use crate::limits::SOURCE_END_AGE_MAX_MS;
 use crate::problems::{Problem, Severity, WAIT, error, warning};
 use crate::settings::to_spec;
 use crate::statuses::Statuses;
@@ -158,6 +159,7 @@ fn full_topic(topic: &TopicImage, statuses: &Statuses, now_ms: i64) -> api::Link
 
     let mut partitions = Vec::new();
     let mut copy_ends = Vec::new();
+    let mut lag = 0_u64;
     for (index, status) in statuses.of_topic(topic) {
         let mut partition = status
             .map(|status| partition(status, now_ms))
@@ -168,17 +170,19 @@ fn full_topic(topic: &TopicImage, statuses: &Statuses, now_ms: i64) -> api::Link
             partition.copied_end = end.0;
             copy_ends.extend(status.and_then(copy_end));
         }
+
+        // An outdated end still gives the least that the copy lacks.
+        if let Some(last_seen) = status.and_then(|status| status.source_end) {
+            lag = lag.saturating_add(last_seen.saturating_sub(partition.copied_end));
+        }
         partitions.push(partition);
     }
 
-    let lags = partitions
-        .iter()
-        .filter_map(|partition| partition.source_end?.checked_sub(partition.copied_end));
     api::LinkedTopic {
         name: topic.name.clone(),
         phase: phase.into(),
         partition_count: count(partitions.len()),
-        lag: lags.fold(0, u64::saturating_add),
+        lag,
         lag_ms: partitions
             .iter()
             .filter_map(|partition| partition.lag_ms)
@@ -218,13 +222,23 @@ fn partition(status: &PartitionStatus, now_ms: i64) -> api::LinkedPartition {
     let synced_at_ms = status
         .synced_at_ms
         .filter(|_| state != PartitionState::Closed);
+    let lag_ms = synced_at_ms.map(|time| now_ms.saturating_sub(time).max(0).cast_unsigned());
+
+    // A partition that does not fetch, or that waits for the link's rate limit, does not see the source grow.
+    let sees_source = match status.state {
+        CopyState::Copying => {
+            status.source_end > Some(status.copied_end) || lag_ms <= Some(SOURCE_END_AGE_MAX_MS)
+        }
+        CopyState::Paused | CopyState::Retrying { .. } | CopyState::Stopped(_) => false,
+        CopyState::Closed { .. } => true,
+    };
 
     api::LinkedPartition {
         partition: status.partition,
         state: state.into(),
         copied_end: status.copied_end,
-        source_end: status.source_end,
-        lag_ms: synced_at_ms.map(|time| now_ms.saturating_sub(time).max(0).cast_unsigned()),
+        source_end: if sees_source { status.source_end } else { None },
+        lag_ms,
         problem: partition_problem(status).map(Into::into),
         can_accept_gap: matches!(&status.state, CopyState::Stopped(stop) if stop.can_accept_gap),
     }

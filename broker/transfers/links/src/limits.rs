@@ -70,3 +70,6 @@ pub(crate) const SCHEMA_PASSES_MAX: usize = 32;
 
 /// The most problems that one list keeps for each code.
 pub(crate) const PROBLEMS_PER_CODE_MAX: usize = 50;
+
+/// The time after which a complete copy's lag is unknown. A link that keeps up learns the source's end every second.
+pub(crate) const SOURCE_END_AGE_MAX_MS: u64 = 5000;

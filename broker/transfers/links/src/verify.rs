@@ -11,17 +11,19 @@ mod page;
 use crate::context::LinkContext;
 use crate::missing::log_starts::CopyStart;
 use crate::missing::{RECORDS_MISSING, names};
-use crate::problems::{Problem, Problems, Severity, source_error, unavailable, unreachable_source};
+use crate::problems::{
+    Problem, Problems, Severity, error, source_error, unavailable, unreachable_source,
+};
 use crate::settings::{Job, Selection};
 use comparison::Comparison;
 use cursor::{Cursor, Scope};
-use limits::{CALL_TIME, CALLS_MAX, PAGES_MAX};
+use limits::{CALL_TIME, CALLS_MAX, CATCH_UP_POLL_PAUSE, CATCH_UP_WAIT, PAGES_MAX};
 use logs::Logs;
 use raftline_admin::links::LinkError;
 use raftline_kafka_client::{OffsetKind, printable};
 use raftline_proto::ids::Offset;
 use raftline_proto::link_api::{VerifyLinkRequest, VerifyLinkResponse};
-use raftline_proto::links::{CopyPhase, LinkRecord};
+use raftline_proto::links::{CopyPhase, LinkPhase, LinkRecord};
 use raftline_proto::time::Timestamp;
 use std::sync::Arc;
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -68,14 +70,39 @@ pub(crate) async fn run(
         outcome.map_err(source_error)?;
     }
 
-    let mut logs = Box::pin(Logs::open(
-        context,
-        &link,
-        &topic,
-        request.partition,
-        partition.group,
-    ))
-    .await?;
+    let place = format!("{}/{}", topic.name, request.partition);
+    let comparing = async {
+        let opening = Logs::open(context, &link, &topic, request.partition, partition.group);
+        let logs = Box::pin(opening).await?;
+        Box::pin(compare(context, &worker, logs, request, scope)).await
+    };
+
+    // A topic that the source has deleted or hides must not prevent the comparison of the others.
+    let mut response = match comparing.await {
+        Err(LinkError::Source(cause)) => {
+            let next_step = format!("See `raftline link describe {}`", link.name);
+            problems.add(error("not_verified", &place, cause, &next_step));
+
+            VerifyLinkResponse {
+                done: true,
+                ..VerifyLinkResponse::default()
+            }
+        }
+        outcome => outcome?,
+    };
+
+    response.problems = problems.to_api();
+    Ok(response)
+}
+
+/// Compares the next pages.
+async fn compare(
+    context: &LinkContext,
+    worker: &Worker,
+    mut logs: Logs<'_>,
+    request: VerifyLinkRequest,
+    scope: Scope,
+) -> Result<VerifyLinkResponse, LinkError> {
     let mut comparison = if request.cursor.is_empty() {
         Box::pin(start(context, &mut logs, &request, scope)).await?
     } else {
@@ -104,9 +131,7 @@ pub(crate) async fn run(
             .await?;
     }
 
-    let mut response = worker.run(move || Ok(comparison.into_response())).await?;
-    response.problems = problems.to_api();
-    Ok(response)
+    worker.run(move || Ok(comparison.into_response())).await
 }
 
 /// Reports the topics and groups that the link selects, but lacks.
@@ -137,6 +162,8 @@ async fn start(
     request: &VerifyLinkRequest,
     scope: Scope,
 ) -> Result<Comparison, LinkError> {
+    let goal = Box::pin(wait_for_copy(context, logs, request)).await?;
+
     // The copy's end is read first. The phase then shows whether it can include local records, and the source's end
     // cannot be lower unless the source has lost records.
     let copied = logs.target_offsets().await?;
@@ -158,7 +185,8 @@ async fn start(
             .get(request.partition as usize)
             .map_or(0, |end| end.0),
     };
-    if copied_end == 0 {
+    let is_behind = link.phase == CopyPhase::Copying && copied_end < goal;
+    if copied_end == 0 && !is_behind {
         // This includes a partition that was added after the promotion, which the source does not have.
         return Ok(Comparison::new(Cursor::new(scope, 0..0, 0)));
     }
@@ -182,6 +210,11 @@ async fn start(
         comparison.report(offset.0, (RECORDS_MISSING, message));
     }
 
+    if is_behind {
+        let message = "the source has records from here on, which the link has not copied";
+        comparison.report(copied_end.max(source_start), ("not_copied", message));
+    }
+
     if source_end < copied_end {
         comparison.report(
             source_end,
@@ -192,6 +225,37 @@ async fn start(
         );
     }
     Ok(comparison)
+}
+
+/// Gives a running link a moment to copy the records that the source has now. Returns the offset after them, or zero if
+/// the source has none or the topic is no longer copied.
+async fn wait_for_copy(
+    context: &LinkContext,
+    logs: &mut Logs<'_>,
+    request: &VerifyLinkRequest,
+) -> Result<u64, LinkError> {
+    let (link, image) = context.link(&request.name).await?;
+    let topic = image.topics.named(&request.topic);
+    let phase = topic.and_then(|topic| Some(topic.link.as_ref()?.phase));
+    if phase != Some(CopyPhase::Copying) {
+        return Ok(0);
+    }
+
+    let goal = logs.source_offset(OffsetKind::LastStable).await?;
+    if goal <= logs.source_offset(OffsetKind::Earliest).await? {
+        return Ok(0);
+    }
+
+    let clock = context.broker.clock;
+    let deadline = clock.after(CATCH_UP_WAIT);
+    while link.phase == LinkPhase::Active
+        && clock.monotonic() < deadline
+        && logs.target_offsets().await?.end < goal
+    {
+        tokio::time::sleep(CATCH_UP_POLL_PAUSE).await;
+    }
+
+    Ok(goal)
 }
 
 /// The permission to compare. A blocking thread keeps it until its work ends, even if the call was cancelled.

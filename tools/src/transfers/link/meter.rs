@@ -3,7 +3,7 @@
 use crate::support::backlog::{Backlog, backlog_suffix};
 use crate::support::output::{self, counted};
 use crate::support::snapshot::ClusterSnapshot;
-use raftline_proto::link_api::{LinkedPartition, LinkedTopic, TopicPhase};
+use raftline_proto::link_api::{LinkedTopic, TopicPhase};
 use serde_json::{Value, json};
 use std::collections::HashMap;
 use std::num::NonZeroU64;
@@ -64,7 +64,7 @@ impl Meter {
                 reading.copied.offsets += size.offsets;
                 reading.copied.bytes += size.bytes;
 
-                let Some(source_end) = known_source_end(partition) else {
+                let Some(source_end) = partition.source_end else {
                     reading.unknown_partitions += 1;
                     continue;
                 };
@@ -136,7 +136,7 @@ impl Reading {
         }
         if self.unknown_partitions > 0 {
             let partitions = counted(self.unknown_partitions, "partition");
-            parts.push(format!("no report from {partitions}"));
+            parts.push(format!("unknown lag in {partitions}"));
         }
 
         parts.join(", ")
@@ -178,18 +178,6 @@ impl LogSize {
     }
 }
 
-/// Returns `None` if the copy has reached an end that it learned long ago. A link that is paused, or that waits for its
-/// rate limit, does not see the source grow.
-fn known_source_end(partition: &LinkedPartition) -> Option<u64> {
-    let source_end = partition.source_end?;
-    let is_outdated = partition.lag_ms.is_some_and(|ms| ms > REPORT_AGE_MAX_MS);
-
-    if is_outdated && partition.copied_end >= source_end {
-        return None;
-    }
-    Some(source_end)
-}
-
 /// Finds the largest replica of each partition that has records.
 pub(super) fn logs_of(snapshot: &ClusterSnapshot) -> Logs {
     let mut logs = Logs::new();
@@ -222,12 +210,10 @@ fn scaled(value: u64, numerator: u64, denominator: u64) -> u64 {
 /// The time over which the rate is averaged, because a link copies in bursts.
 const RATE_WINDOW: Duration = Duration::from_secs(60);
 
-/// A link that keeps up learns the source's end every second.
-const REPORT_AGE_MAX_MS: u64 = 5000;
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use raftline_proto::link_api::LinkedPartition;
 
     /// Reads partitions with these copied and source ends. Their logs start at 1,000, and have 1 MiB for each offset.
     fn read(meter: &mut Meter, ends: &[(u64, Option<u64>)], seconds: u64) -> Reading {
@@ -305,24 +291,7 @@ mod tests {
 
         assert_eq!(
             read(&mut Meter::default(), &ends, 0).text(),
-            "10.0 MiB copied, no report from 1 partition"
+            "10.0 MiB copied, unknown lag in 1 partition"
         );
-    }
-
-    #[test]
-    fn an_outdated_end_does_not_count_as_complete() {
-        for (lag_ms, percent) in [(900, Some(100)), (60_000, None)] {
-            let mut topic = LinkedTopic::default();
-            topic.set_phase(TopicPhase::Copying);
-            topic.partitions.push(LinkedPartition {
-                copied_end: 10,
-                source_end: Some(10),
-                lag_ms: Some(lag_ms),
-                ..LinkedPartition::default()
-            });
-
-            let reading = Meter::default().read(&[topic], &Logs::new(), Duration::ZERO);
-            assert_eq!(reading.percent(), percent, "{lag_ms} ms");
-        }
     }
 }

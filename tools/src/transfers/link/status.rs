@@ -44,7 +44,7 @@ pub(super) async fn list(common: &GlobalOptions, links: &LinkCalls) -> anyhow::R
             spec.source.first().cloned().unwrap_or_default(),
             link.topics.to_string(),
             link.partitions.to_string(),
-            output::count(link.lag),
+            lag_text(link.lag, link.unknown_partitions > 0),
             time_behind(
                 link.lag_ms,
                 is_copying && has_backlog(link.lag, link.lag_ms),
@@ -196,7 +196,7 @@ pub(super) fn topic_documents(topics: &[pb::LinkedTopic]) -> Value {
             "topic": topic.name,
             "phase": topic.phase().to_string(),
             "partition_count": topic.partition_count,
-            "lag": topic.lag,
+            "lag": known_lag(topic.lag, has_unknown_lag(topic)),
             "lag_ms": topic.lag_ms,
             "partitions": topic.partitions.iter().map(partition_document).collect::<Value>(),
             "end_offsets": topic.end_offsets,
@@ -208,7 +208,6 @@ pub(super) fn topic_documents(topics: &[pb::LinkedTopic]) -> Value {
 
 fn topic_row(topic: &pb::LinkedTopic) -> Vec<String> {
     let mut state = topic.phase().to_string().replace('_', " ");
-    let mut lag = output::count(topic.lag);
 
     if topic.phase() == TopicPhase::Copying {
         for unusual in [
@@ -227,21 +226,12 @@ fn topic_row(topic: &pb::LinkedTopic) -> Vec<String> {
                 state += &format!(", {count} {unusual}");
             }
         }
-
-        // A plain 0 would claim that a failover loses nothing.
-        if topic
-            .partitions
-            .iter()
-            .any(|partition| partition.source_end.is_none())
-        {
-            lag += "+?";
-        }
     }
 
     vec![
         topic.name.clone(),
         topic.partition_count.to_string(),
-        lag,
+        lag_text(topic.lag, has_unknown_lag(topic)),
         time_behind(topic.lag_ms, is_catching_up(topic)),
         state,
     ]
@@ -291,7 +281,6 @@ pub(super) fn condition(link: &pb::LinkOverview) -> String {
     for (count, noun) in [
         (link.stopped_partitions, "stopped partition"),
         (link.retrying_partitions, "retrying partition"),
-        (link.unknown_partitions, "unreported partition"),
         (link.problems, "problem"),
     ] {
         if count > 0 {
@@ -300,6 +289,25 @@ pub(super) fn condition(link: &pb::LinkOverview) -> String {
     }
 
     parts.join(", ")
+}
+
+fn has_unknown_lag(topic: &pb::LinkedTopic) -> bool {
+    let mut partitions = topic.partitions.iter();
+    topic.phase() == TopicPhase::Copying
+        && partitions.any(|partition| partition.source_end.is_none())
+}
+
+/// Returns `None` instead of a zero that would claim that a failover loses nothing.
+fn known_lag(lag: u64, is_incomplete: bool) -> Option<u64> {
+    (lag > 0 || !is_incomplete).then_some(lag)
+}
+
+fn lag_text(lag: u64, is_incomplete: bool) -> String {
+    match known_lag(lag, is_incomplete) {
+        Some(lag) if is_incomplete => format!("{}+?", output::count(lag)),
+        Some(lag) => output::count(lag),
+        None => "?".to_owned(),
+    }
 }
 
 fn has_backlog(lag: u64, lag_ms: Option<u64>) -> bool {
@@ -322,6 +330,7 @@ fn copied_end(partition: &pb::LinkedPartition) -> Option<u64> {
 
 fn link_document(link: &pb::LinkOverview) -> Value {
     let mut document = json!(link);
+    document["lag"] = json!(known_lag(link.lag, link.unknown_partitions > 0));
     document["link"] = json!(link.spec.as_ref().map(|spec| &spec.name));
     document
 }

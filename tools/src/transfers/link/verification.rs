@@ -25,7 +25,7 @@ struct Comparison {
     difference_count: u64,
     /// The first differences.
     differences: Vec<pb::Difference>,
-    /// The findings about the whole link, which the first partition's request asks for.
+    /// The reason why the partition could not be compared. The first partition also has the findings about the whole link.
     #[serde(skip)]
     problems: Vec<pb::Problem>,
 }
@@ -102,19 +102,14 @@ pub(super) async fn run(
     );
     text += &match differences {
         0 if is_complete => "no differences.\n".to_owned(),
-        0 => "they are equal, but the link lacks topics or groups.\n".to_owned(),
+        0 => "they are equal, but some topics or groups are missing or could not be compared.\n"
+            .to_owned(),
         count => format!(
             "{}.\n\n{}\n{COPY_AGAIN}\n",
             counted(count, "difference"),
             differences_table(&comparisons)
         ),
     };
-    if lag > 0 {
-        text += &format!(
-            "The link was {} behind. Only copied records were compared.\n",
-            counted(lag, "record")
-        );
-    }
     text += &problems::text(&findings);
 
     let is_equal = differences == 0 && is_complete;
@@ -213,4 +208,5 @@ const COMPARISONS_MAX: usize = 2;
 /// The number of differences that are listed for one partition. The others are only counted.
 const DIFFERENCES_LISTED_MAX: usize = 10;
 
-const COPY_AGAIN: &str = "To copy a topic again before its promotion, delete it here with `raftline topic delete TOPIC`.";
+const COPY_AGAIN: &str = "If the link is only behind, wait with `raftline link describe LINK --wait`. To copy a topic \
+    again before its promotion, delete it here with `raftline topic delete TOPIC`.";

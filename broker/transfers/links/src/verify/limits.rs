@@ -8,6 +8,10 @@ pub(super) const CALLS_MAX: usize = 2;
 /// The time after which a call reads no further page.
 pub(super) const CALL_TIME: Duration = Duration::from_secs(1);
 
+/// The time for which a comparison waits for a running link to reach the source's end, and the pause between its checks.
+pub(super) const CATCH_UP_WAIT: Duration = Duration::from_secs(5);
+pub(super) const CATCH_UP_POLL_PAUSE: Duration = Duration::from_millis(50);
+
 /// The most pages that a call reads.
 pub(super) const PAGES_MAX: usize = 512;
 
