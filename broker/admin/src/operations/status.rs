@@ -52,7 +52,9 @@ pub(crate) async fn node_status(
             .collect()
     };
 
-    groups.truncate(limits::STATUS_GROUPS_MAX);
+    if groups.len() > limits::STATUS_GROUPS_MAX {
+        limit_groups(&mut groups, &admin.health.unserved_groups());
+    }
     let reports = broker.replicas.reports_with_sizes(&groups).await;
 
     let not_safe_to_stop = match request.without_safe_to_stop {
@@ -73,9 +75,7 @@ impl Health {
     /// serve no requests, and does not say whether the broker is safe to stop.
     pub fn quick_status(&self) -> NodeStatusReply {
         let view = &self.broker.view;
-        let mut groups: BTreeSet<GroupId> = view.closed().into_iter().collect_set();
-        groups.extend(self.machine_problems().into_keys());
-        groups.extend(self.loading_machines().into_keys());
+        let groups = self.unserved_groups();
 
         // Naming the groups visits every partition, which a healthy broker avoids.
         let image = view.image();
@@ -89,6 +89,26 @@ impl Health {
         let replicas = groups.map(|group| (group, (ReplicaReport::Busy, None)));
         status(self, &group_names, replicas.collect(), Vec::new())
     }
+
+    /// Returns the groups whose replicas on this broker have failed, or serve no requests.
+    fn unserved_groups(&self) -> BTreeSet<GroupId> {
+        let mut groups: BTreeSet<GroupId> = self.broker.view.closed().into_iter().collect_set();
+        groups.extend(self.machine_problems().into_keys());
+        groups.extend(self.loading_machines().into_keys());
+        groups
+    }
+}
+
+/// Keeps as many groups as one status has, with the `unserved` ones first, so that no failure is cut off.
+fn limit_groups(groups: &mut Vec<GroupId>, unserved: &BTreeSet<GroupId>) {
+    let (mut kept, others): (Vec<GroupId>, Vec<GroupId>) = groups
+        .iter()
+        .copied()
+        .partition(|group| unserved.contains(group));
+    kept.extend(others);
+    kept.truncate(limits::STATUS_GROUPS_MAX);
+
+    *groups = kept;
 }
 
 /// Builds this broker's status. Each of `reports` has a replica's state and the size of its log.
@@ -423,5 +443,22 @@ fn why_cannot_lead(broker: &Broker, group: GroupId, node: NodeId) -> &'static st
         "is not in sync with the leader. Try again when `raftline partition describe` shows it has caught up"
     } else {
         "is down. Start it, or choose another broker"
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failed_replica_beyond_the_limit_is_described() {
+        let failed = GroupId(limits::STATUS_GROUPS_MAX as u64);
+        let mut groups: Vec<GroupId> = (0..=failed.0).map(GroupId).collect();
+
+        limit_groups(&mut groups, &BTreeSet::from([failed]));
+        assert_eq!(
+            (groups[0], groups.len()),
+            (failed, limits::STATUS_GROUPS_MAX)
+        );
     }
 }
