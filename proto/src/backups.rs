@@ -1,7 +1,7 @@
 //! The cluster's bucket, and the settings of its backups (docs/internals/tiering.md). In the metadata since feature
 //! level 17.
 
-use crate::ids::NodeId;
+use crate::ids::{NodeId, Term};
 use crate::time::Timestamp;
 use alloc::collections::{BTreeMap, BTreeSet};
 use core::fmt;
@@ -19,6 +19,18 @@ pub struct BackupState {
     pub stored: StoredSettings,
     /// When this cluster was restored from a backup. No committed offset counts as older.
     pub restored_at: Option<Timestamp>,
+    /// Since feature level 18.
+    pub last_id: Option<IssuedId>,
+}
+
+/// The id of a backup or a clean-up, which is committed before the bucket gets it. Only a clone of the cluster can
+/// therefore have stored a higher one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct IssuedId {
+    pub term: Term,
+    pub number: u64,
+    /// The unsafe recoveries of the metadata at that time. A later one may have lost higher ids.
+    pub recoveries: u64,
 }
 
 /// The identity of a bucket. A copy of the bucket has the same one.
@@ -80,7 +92,7 @@ impl Default for BackupSettings {
     /// Returns the defaults of the brokers' options.
     fn default() -> Self {
         Self {
-            all_topics: false,
+            all_topics: true,
             interval: Duration::from_secs(300),
             retention: Duration::from_secs(2 * 86_400),
         }

@@ -9,6 +9,7 @@ mod controller;
 mod deletions;
 mod descriptions;
 mod host;
+mod ids;
 mod inspections;
 mod jobs;
 mod leader;
@@ -36,6 +37,7 @@ use raftline_services::forward::Forwarder;
 use raftline_services::inquiry::backups::{BackupInquiry, Purpose};
 use raftline_services::local_node::LocalNode;
 use raftline_services::tiering::Tiering;
+use raftline_services::tiering::guard::GuardedBucket;
 use raftline_shard::limits::TIERING_LEVEL;
 use raftline_shard::upgrade_hint::upgrade_hint;
 use raftline_tiering::archiver::UploadError;
@@ -60,8 +62,8 @@ pub struct Backups {
     controller: Mutex<Option<Arc<Controller>>>,
     /// The inspections of all backups, which verifications request.
     inspections: Jobs<Arc<CatalogReport>>,
-    /// The time until which deletions wait only briefly for their backup.
-    deletion_backoff_until: Mutex<Monotonic>,
+    /// When the deletion of a topic last needed a backup.
+    last_deletion_at: Mutex<Option<Monotonic>>,
 }
 
 /// The place and the options of this cluster's backups.
@@ -94,7 +96,7 @@ impl Backups {
             leader: Arc::new(Leader::new(node, partitions, tiering, transactions)),
             controller: Mutex::default(),
             inspections: Jobs::new(),
-            deletion_backoff_until: Mutex::default(),
+            last_deletion_at: Mutex::default(),
         });
 
         backups.intercept_deletions();
@@ -191,6 +193,10 @@ impl Backups {
             cluster,
             options: options.clone(),
         })
+    }
+
+    fn guard(&self) -> Result<&GuardedBucket, OperationError> {
+        self.tiering.guard().ok_or_else(|| self.no_bucket())
     }
 
     fn no_bucket(&self) -> OperationError {

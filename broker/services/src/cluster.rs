@@ -26,12 +26,14 @@ use raftline_proto::ids::{GroupId, NodeId, TopicId};
 use raftline_proto::time::Monotonic;
 use raftline_shard::config::TopicDefaults;
 use raftline_shard::controller::brokers::Quorum;
+use raftline_shard::controller::default_replication::FAULT_TOLERANT_REPLICATION;
 use raftline_shard::controller::internal_topics::InternalTopic;
 use raftline_shard::controller::links;
 use raftline_shard::controller::placement::check_assignment;
 use raftline_shard::controller::plan::{Situation, plan};
 use raftline_shard::image::{MetadataImage, TopicImage};
-use raftline_shard::limits::PRODUCER_IDS_BLOCK;
+use raftline_shard::limits::{DEFAULT_REPLICATION_LEVEL, PRODUCER_IDS_BLOCK};
+use raftline_shard::topic_configs::defaults::DEFAULT_REPLICATION;
 use raftline_shard::topic_configs::tiers::needs_bucket;
 use raftline_shard::types::{ConfigFault, ControllerCommand, ControllerError, ControllerReply};
 use std::collections::BTreeMap;
@@ -69,9 +71,10 @@ pub enum TopicError {
     Refused(Refused),
 }
 
-/// The work that precedes the deletion of a topic, given its name and the client's deadline.
+/// The work that precedes the deletion of a topic, given its name and the client's deadline. An error prevents the
+/// deletion.
 pub type DeletionHook =
-    Box<dyn Fn(String, Option<Monotonic>) -> BoxFuture<'static, ()> + Send + Sync>;
+    Box<dyn Fn(String, Option<Monotonic>) -> BoxFuture<'static, Result<(), Refused>> + Send + Sync>;
 
 /// The service that looks up topics and sends commands to the controller.
 pub struct Cluster {
@@ -170,7 +173,7 @@ impl Cluster {
         if let ControllerCommand::DeleteTopic { name, .. } = &command
             && let Some(hook) = self.deletion_hook.get()
         {
-            hook(name.clone(), deadline).await;
+            hook(name.clone(), deadline).await?;
         }
 
         let awaited = match &command {
@@ -395,7 +398,13 @@ impl Cluster {
         configs: BTreeMap<String, String>,
         assignment: Vec<Vec<NodeId>>,
     ) -> ControllerCommand {
-        let configs = self.new_topic_configs(&name, configs);
+        let mut configs = self.new_topic_configs(&name, configs);
+        if replication == 0
+            && self.default_replication() < FAULT_TOLERANT_REPLICATION
+            && self.view.image().feature_level >= DEFAULT_REPLICATION_LEVEL
+        {
+            configs.insert(DEFAULT_REPLICATION.to_owned(), "true".to_owned());
+        }
 
         ControllerCommand::CreateTopic {
             id: TopicId(rand::random()),
@@ -445,7 +454,10 @@ impl Cluster {
         is_wanted: bool,
     ) -> Result<Arc<TopicImage>, TopicError> {
         let found = self.find(name);
-        if found.is_ok() || !(is_wanted && self.new_topics.auto_create) {
+        if found.is_ok()
+            || !(is_wanted && self.new_topics.auto_create)
+            || self.view.image().topic_changes.is_deleting(name)
+        {
             return found;
         }
         admission

@@ -78,7 +78,7 @@ impl Tiering {
         bucket: Option<(BucketOptions, Arc<dyn Bucket>)>,
         settings: &Values,
     ) -> Self {
-        let own_options = bucket.as_ref().map(|(options, _)| options.backups);
+        let own_options = bucket.as_ref().map(|(options, _)| options.clone());
         let standing = Arc::new(Standing::new(node, own_options));
         let is = |name: &str, text: &str| {
             settings

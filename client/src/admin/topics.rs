@@ -1,6 +1,8 @@
 //! Admin requests that create, list, describe, alter and delete topics.
 
 use super::{Admin, Recipient};
+use crate::clock;
+use crate::cluster::time_left;
 use crate::descriptions::{ConfigEntry, TopicDescription, TopicInfo};
 use crate::error::AdminError;
 #[cfg(doc)]
@@ -72,14 +74,20 @@ impl Admin {
     /// Deletes a topic and all its records.
     ///
     /// # Errors
-    /// [`ErrorCode::UnknownTopicOrPartition`] if it does not exist.
+    /// [`ErrorCode::UnknownTopicOrPartition`] if it does not exist. [`ErrorCode::InvalidRequest`] if the topic is
+    /// backed up, and no backup with all its records could be taken.
     pub async fn delete_topic(&self, name: &str) -> Result<(), AdminError> {
         let question = format!("delete topic `{name}`");
+        let deadline = clock::monotonic() + self.cluster.config.request_timeout;
+
         self.request(&question, Recipient::Controller, |mut stub| {
-            let request = api::DeleteTopicRequest {
+            let mut request = tonic::Request::new(api::DeleteTopicRequest {
                 name: name.to_owned(),
                 id: String::new(),
-            };
+            });
+
+            // The broker waits for the topic's last backup, and must name the cause before the timeout.
+            request.set_timeout(time_left(deadline).unwrap_or_default());
             async move { stub.delete_topic(request).await }
         })
         .await?;

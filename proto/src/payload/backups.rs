@@ -2,16 +2,17 @@
 //!
 //! ```text
 //! state     optional u128 bucket, u32 excluded brokers, u32 each, u32 brokers, each: u32 node, settings;
-//!           optional u8 all topics, optional u64 interval, optional u64 retention, optional i64 time of the restore
+//!           optional u8 all topics, optional u64 interval, optional u64 retention, u8 flags;
+//!           with flag 1: i64 time of the restore;  with flag 2, since level 18: u64 term, u64 number, u64 recoveries
 //! settings  u8 all topics, u64 interval, u64 retention
 //! optional  u8 1 if the value follows;  brokers are ascending
 //! ```
 
 use super::balancer::put_duration;
 use super::{PayloadError, get_flag, put_count};
-use crate::backups::{BackupSettings, BackupState, BucketId, StoredSettings};
+use crate::backups::{BackupSettings, BackupState, BucketId, IssuedId, StoredSettings};
 use crate::cursor::{Reader, Writer};
-use crate::ids::NodeId;
+use crate::ids::{NodeId, Term};
 use crate::ordering::CollectOrdered;
 use crate::time::Timestamp;
 use alloc::collections::BTreeMap;
@@ -50,16 +51,22 @@ pub(super) fn put_state(writer: &mut Writer, state: &BackupState) -> Result<(), 
         }
     }
 
-    writer.u8(state.restored_at.is_some().into());
+    let restore_flag = state.restored_at.map_or(0, |_| HAS_RESTORE_TIME);
+    writer.u8(restore_flag | state.last_id.map_or(0, |_| HAS_LAST_ID));
     if let Some(time) = state.restored_at {
         writer.u64(time.0.cast_unsigned());
+    }
+    if let Some(id) = state.last_id {
+        writer.u64(id.term.0);
+        writer.u64(id.number);
+        writer.u64(id.recoveries);
     }
 
     Ok(())
 }
 
 pub(super) fn get_state(reader: &mut Reader<'_>) -> Decoded<BackupState> {
-    Ok(BackupState {
+    let mut state = BackupState {
         bucket: get_optional(reader, |reader| Ok(BucketId(reader.u128()?)))?,
         excluded: get_by_broker(reader, |_| Ok(()))?.into_keys().collect_set(),
         options: get_by_broker(reader, get_settings)?,
@@ -68,8 +75,27 @@ pub(super) fn get_state(reader: &mut Reader<'_>) -> Decoded<BackupState> {
             interval: get_optional(reader, get_duration)?,
             retention: get_optional(reader, get_duration)?,
         },
-        restored_at: get_optional(reader, |reader| Ok(Timestamp(reader.u64()?.cast_signed())))?,
-    })
+        restored_at: None,
+        last_id: None,
+    };
+
+    let flags = reader.u8()?;
+    if flags > HAS_RESTORE_TIME | HAS_LAST_ID {
+        return Err(PayloadError::Tag { found: flags });
+    }
+
+    if flags & HAS_RESTORE_TIME != 0 {
+        state.restored_at = Some(Timestamp(reader.u64()?.cast_signed()));
+    }
+    if flags & HAS_LAST_ID != 0 {
+        state.last_id = Some(IssuedId {
+            term: Term(reader.u64()?),
+            number: reader.u64()?,
+            recoveries: reader.u64()?,
+        });
+    }
+
+    Ok(state)
 }
 
 fn get_settings(reader: &mut Reader<'_>) -> Decoded<BackupSettings> {
@@ -112,3 +138,6 @@ fn get_optional<T>(
 fn get_duration(reader: &mut Reader<'_>) -> Decoded<Duration> {
     Ok(Duration::from_millis(reader.u64()?))
 }
+
+const HAS_RESTORE_TIME: u8 = 1;
+const HAS_LAST_ID: u8 = 2;

@@ -347,6 +347,22 @@ pub fn metadata() -> impl Strategy<Value = Vec<MetadataRecord>> {
             }
         ),
         id().prop_map(|id| MetadataRecord::TopicDeleted { id }),
+        ("[a-z]{0,249}", any::<u64>(), 0..3_usize, partitions()).prop_map(
+            |(topic, index, stage, deleted)| {
+                use raftline_proto::topic_change::{ChangeStage, TopicChange};
+
+                MetadataRecord::TopicChange(TopicChange {
+                    topic,
+                    index: raftline_proto::ids::Index(index),
+                    stage: [
+                        ChangeStage::Pending,
+                        ChangeStage::InForce,
+                        ChangeStage::Complete,
+                    ][stage],
+                    deleted_quorums: deleted.into_iter().map(|it| it.replicas).collect(),
+                })
+            }
+        ),
         (id(), configs()).prop_map(|(id, configs)| MetadataRecord::TopicConfigured { id, configs }),
         (id(), partitions())
             .prop_map(|(id, partitions)| MetadataRecord::PartitionsAdded { id, partitions }),
@@ -552,7 +568,9 @@ fn access_record() -> impl Strategy<Value = AccessRecord> {
 fn backup_state() -> impl Strategy<Value = raftline_proto::backups::BackupState> {
     use proptest::collection::{btree_map, btree_set};
     use proptest::option::of;
-    use raftline_proto::backups::{BackupSettings, BackupState, BucketId, StoredSettings};
+    use raftline_proto::backups::{
+        BackupSettings, BackupState, BucketId, IssuedId, StoredSettings,
+    };
     use raftline_proto::time::Timestamp;
 
     let node = || any::<u32>().prop_map(NodeId);
@@ -573,20 +591,28 @@ fn backup_state() -> impl Strategy<Value = raftline_proto::backups::BackupState>
         },
     );
 
+    let id = any::<[u64; 3]>().prop_map(|[term, number, recoveries]| IssuedId {
+        term: raftline_proto::ids::Term(term),
+        number,
+        recoveries,
+    });
+
     (
         of(any::<u128>().prop_map(BucketId)),
         btree_set(node(), 0..4),
         btree_map(node(), settings, 0..4),
         stored,
         of(any::<i64>().prop_map(Timestamp)),
+        of(id),
     )
         .prop_map(
-            |(bucket, excluded, options, stored, restored_at)| BackupState {
+            |(bucket, excluded, options, stored, restored_at, last_id)| BackupState {
                 bucket,
                 excluded,
                 options,
                 stored,
                 restored_at,
+                last_id,
             },
         )
 }

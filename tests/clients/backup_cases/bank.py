@@ -15,16 +15,16 @@ from collections.abc import Callable
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 from link_cases.sites import TIMEOUT, same
 
-from .sites import BACKED_UP, EAGER_COMPACTION, BucketSite
+from .sites import EAGER_COMPACTION, BucketSite
 
 ABORT_EVERY = 4
 SEND_OFFSETS_SECONDS = 20
 
 
 def create_topics(site: BucketSite) -> None:
-    site.ok(f"topic create transfers {BACKED_UP}")
+    site.ok("topic create transfers")
     site.ok("topic create receipts -p 3 -c remote.storage.enable=true")
-    site.ok(f"topic create balances -p 3 {BACKED_UP} -c cleanup.policy=compact {EAGER_COMPACTION}")
+    site.ok(f"topic create balances -p 3 -c cleanup.policy=compact {EAGER_COMPACTION}")
 
 
 def random_transfers(rng: random.Random, count: int) -> list[str]:

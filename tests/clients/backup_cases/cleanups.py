@@ -4,14 +4,14 @@ import time
 
 from link_cases.sites import eventually, same
 
-from .sites import BACKED_UP, BucketSite, RestoredSite, objects, selecting
+from .sites import BucketSite, RestoredSite, objects, selecting
 
 RETENTION_MS = 25_000
 
 
 def expiry() -> None:
     with BucketSite(backup_retention_ms=RETENTION_MS) as site:
-        site.ok(f"topic create orders deleted {BACKED_UP}")
+        site.ok("topic create orders deleted")
         site.produce("orders", "expired")
         site.produce("deleted", "secret")
         first = site.back_up()

@@ -15,7 +15,6 @@ from link_cases.sites import FOUND_ERROR, TIMEOUT, Link, Site, eventually, same
 from object_stores import MinIO, Proxy
 
 from .sites import (
-    BACKED_UP,
     BucketSite,
     RestoredSite,
     restore,
@@ -29,17 +28,12 @@ EVENTS = [f"{number:01000}" for number in range(4000)]
 UNCHANGED = ["acl list", "schema get orders-value", "schema list", "table scan settings", "group export billing", "consume orders --schema --until-end"]
 
 
-class AllTopicsSite(BucketSite):
-    def finding(self, broker: int) -> list[str]:
-        return [*super().finding(broker), "--backup-all-topics"]
-
-
 def fencing_token(site: Site) -> int:
     return int(site.ok("lock job --table settings -- printenv LOCK_FENCING_TOKEN"))
 
 
 def fill(site: BucketSite) -> None:
-    site.ok(f"topic create orders jobs {BACKED_UP}")
+    site.ok("topic create orders jobs")
     site.ok("schema register orders-value", '"int"')
     site.ok("produce orders --schema orders-value", "1\n2\n3\n")
     site.commit("billing", "orders", 2)
@@ -52,9 +46,10 @@ def fill(site: BucketSite) -> None:
     same(site.ok("consume jobs --share workers -n 1").split(), ["done"])
     site.produce("jobs", "waiting")
 
-    site.ok("topic create scratch")
+    site.ok("topic create scratch -c raftline.backup=false")
     site.produce("scratch", "a", "b")
     site.ok(f"topic create frozen {TIERED} -c remote.log.copy.disable=true")
+    site.produce("frozen", "never uploaded")
     site.ok(f"topic create events {TIERED} -c local.retention.bytes=1MiB -c segment.bytes=1MiB")
     site.produce("events", *EVENTS)
 
@@ -85,7 +80,6 @@ def other_sizes() -> None:
         with BucketSite(3).with_flags({"acls": "log"}) as old:
             fill(old)
             Link(source, old).wait_for_copy("linked")
-            old.ok(f"topic alter linked {BACKED_UP}")
             expected = {line: old.ok(line) for line in UNCHANGED}
             backup = old.back_up()
 
@@ -130,7 +124,7 @@ def at(time_ms: int) -> str:
 
 
 def chosen_time() -> None:
-    with AllTopicsSite() as old:
+    with BucketSite() as old:
         old.ok("topic create orders")
         times = []
         for value in "abc":
@@ -176,8 +170,8 @@ def scheduled_on_minio() -> None:
 
 def inconsistent_backup() -> None:
     with BucketSite(3) as old:
-        old.ok(f"topic create single -r 1 {BACKED_UP}")
-        old.ok(f"topic create orders {BACKED_UP}")
+        old.ok("topic create single -r 1")
+        old.ok("topic create orders")
         for topic in ("single", "orders"):
             old.produce(topic, "a")
         consistent = old.back_up()
@@ -205,7 +199,7 @@ def inconsistent_backup() -> None:
 
 def interrupted_download() -> None:
     with MinIO() as store, Proxy(store) as proxy, BucketSite().with_flags(proxy.flags()) as site:
-        site.ok(f"topic create orders {BACKED_UP}")
+        site.ok("topic create orders")
         site.produce("orders", *(secrets.token_hex(250_000) for _ in range(8)))
         site.back_up()
 

@@ -9,7 +9,6 @@ from directory_bucket import DirectoryBucket
 from harness import CLI, Cluster, plain_environment
 from link_cases.sites import Site
 
-BACKED_UP = "-c raftline.backup=true"
 EAGER_COMPACTION = "-c min.compaction.lag.ms=0 -c max.compaction.lag.ms=100"
 
 

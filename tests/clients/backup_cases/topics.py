@@ -5,7 +5,7 @@ import concurrent.futures
 from link_cases.sites import TIMEOUT, eventually, same
 from link_cases.tables import redis
 
-from .sites import BACKED_UP, EAGER_COMPACTION, BucketSite
+from .sites import EAGER_COMPACTION, BucketSite
 
 PARTITIONS = range(3)
 
@@ -61,7 +61,7 @@ def write_transactions(site: BucketSite) -> None:
 
 def undone_deletion() -> None:
     with concurrent.futures.ThreadPoolExecutor() as pool, BucketSite(3) as site:
-        site.ok(f"topic create orders -p {len(PARTITIONS)} {BACKED_UP}")
+        site.ok(f"topic create orders -p {len(PARTITIONS)}")
         write_transactions(site)
         site.commit("billing", "orders", 2)
         expected = [site.records("orders", partition) for partition in PARTITIONS]

@@ -79,6 +79,7 @@ def left_out_topic() -> None:
         east.commit("billing", "orders", 100)
         Link(east, west)
         eventually(lambda: west.offsets("billing"), ["orders,0,100"])
+        west.ok("topic alter orders -c raftline.backup=false")
         backup = west.back_up()
         west.kill(1)
 

@@ -17,7 +17,6 @@ TOPICS = {
     "tiered": "-c remote.storage.enable=true -c local.retention.ms=1 -c remote.copy.lag.ms=1",
     "keys": f"-c cleanup.policy=compact {EAGER_COMPACTION} -c delete.retention.ms=100",
 }
-SELECTION = ("--backup-all-topics",)
 # These warnings say nothing about backups.
 HARMLESS = {"uneven_leaders", "few_voters", "disk_slow"}
 
@@ -29,13 +28,12 @@ class MistakenSite(Site):
         super().__init__(size)
         self.intended: dict[str, object] = {**self.flags, **proxy.flags(), "backup-interval-ms": 0, "cleanup-interval-ms": 200}
         self.flags = self.intended
-        self.switches = SELECTION
         self.mistaken: set[int] = set()
 
     def diagnosis(self) -> str:
         return self.health()
 
-    def restart(self, broker: int, flags: dict[str, object], switches: tuple[str, ...] = SELECTION) -> None:
+    def restart(self, broker: int, flags: dict[str, object], switches: tuple[str, ...] = ()) -> None:
         self.stop(broker)
         self.flags = flags
         self.switches = switches
@@ -43,7 +41,7 @@ class MistakenSite(Site):
         self.wait_until_healthy()
 
         self.mistaken.discard(broker)
-        if flags != self.intended or switches != SELECTION:
+        if flags != self.intended or switches:
             self.mistaken.add(broker)
 
     def warnings(self) -> list[str]:
@@ -78,7 +76,7 @@ class Scenario:
                 lines.append({"key": key, "value": self.keys[key]})
         self.site.ok("produce keys --json", "".join(f"{json.dumps(line)}\n" for line in lines))
 
-    def misconfigure(self, flags: dict[str, object], switches: tuple[str, ...] = SELECTION) -> None:
+    def misconfigure(self, flags: dict[str, object], switches: tuple[str, ...] = ()) -> None:
         """Restarts one broker with these flags, and asks it to lead."""
         broker = self.random.choice(BROKERS)
         self.site.restart(broker, flags, switches)
@@ -92,10 +90,10 @@ class Scenario:
         self.misconfigure(self.site.intended | {"bucket": f"s3://{BUCKET}/typo-{self.count}"})
 
     def missing_bucket(self) -> None:
-        self.misconfigure({name: value for name, value in self.site.intended.items() if not name.startswith(("bucket", "backup"))}, ())
+        self.misconfigure({name: value for name, value in self.site.intended.items() if not name.startswith(("bucket", "backup"))})
 
     def missing_selection(self) -> None:
-        self.misconfigure(self.site.intended, ())
+        self.misconfigure(self.site.intended, ("--backup-all-topics=false",))
 
     def new_bucket(self) -> None:
         self.site.intended = self.site.intended | {"bucket": f"s3://{BUCKET}/new-{self.count}"}

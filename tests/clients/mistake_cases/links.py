@@ -131,8 +131,9 @@ def late_reversal(scenario: Scenario) -> None:
 
 
 def restored_standby(scenario: Scenario) -> None:
-    """The standby is restored from a backup that leaves out the linked topics."""
+    """The standby is restored from a backup that may leave out the linked topics."""
     lost = scenario.standby
+    lost.ok(f"backup configure --all-topics {scenario.random.choice(['true', 'false'])}")
     backup = lost.back_up()
     lost.kill(1)
     scenario.work(scenario.primary)

@@ -200,7 +200,7 @@ async fn run_bounded(common: &GlobalOptions, command: ClusterCommand) -> anyhow:
     .await?;
 
     match (command, common.output) {
-        (ClusterCommand::Upgrade(_), output) => upgrade::show(&sight, output)?,
+        (ClusterCommand::Upgrade(_), _) => upgrade::show(common, &sight).await?,
         (ClusterCommand::Nodes, OutputFormat::Json) => print_json(&nodes_json(&sight))?,
         (ClusterCommand::Nodes, OutputFormat::Text) => print(&nodes_text(&sight))?,
         (_, OutputFormat::Json) => print_json(&status_json(&sight))?,

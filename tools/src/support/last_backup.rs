@@ -40,14 +40,15 @@ impl LastBackup {
             Self::Unknown => return "The backups could not be checked.".to_owned(),
         };
 
-        let has_topic = backup
-            .topics
-            .iter()
-            .any(|topic| topic.id == topic_id && topic.left_out.is_empty());
+        let topic = backup.topics.iter().find(|topic| topic.id == topic_id);
+        let Some(topic) = topic.filter(|topic| topic.left_out.is_empty() || topic.offset_count > 0)
+        else {
+            return "The last backup does not have it.".to_owned();
+        };
         let time = format_time(backup.time_ms);
 
-        if !has_topic {
-            "The last backup does not have it.".to_owned()
+        if !topic.left_out.is_empty() {
+            format!("The last backup has only a part of it: {}.", topic.left_out)
         } else if backup.consistent {
             format!("The last backup has it as of {time}.")
         } else {

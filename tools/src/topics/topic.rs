@@ -6,7 +6,7 @@ pub(crate) mod deletion_warning;
 mod lifecycle;
 pub(crate) mod names;
 mod restore;
-mod usage;
+pub(crate) mod usage;
 
 use crate::operations::cluster::reassign;
 use crate::support::backlog::{Backlogs, backlog_suffix};

@@ -1,6 +1,7 @@
 //! `raftline backup`: takes, lists, describes and configures backups (docs/backups.md).
 
 mod description;
+pub(crate) mod first_upload;
 mod settings;
 
 use crate::support::clock;

@@ -170,7 +170,8 @@ fn a_cluster_moves_to_a_copy_of_its_bucket_and_deletes_nothing_meanwhile() {
 #[test]
 fn differing_options_keep_the_most_data_until_a_setting_is_stored() {
     let bucket = Bucket::new();
-    let mut cluster = ThreeBrokers::start_all_with(1, &bucket.flags());
+    let selective = [&bucket.flags()[..], &["--backup-all-topics=false"]].concat();
+    let mut cluster = ThreeBrokers::start_all_with(1, &selective);
     let is_included = |cluster: &ThreeBrokers| {
         let backup = cluster.until_ok(&["backup", "create"]);
         backup["topics"]
@@ -205,13 +206,13 @@ fn differing_options_keep_the_most_data_until_a_setting_is_stored() {
     );
 
     cluster.until_ok(&words(
-        "backup configure --all-topics false --interval 200ms",
+        "backup configure --all-topics false --interval 200ms --retention 1d",
     ));
     cluster.start_one(2, &[&bucket.flags()[..], &more].concat());
     until_warning(
         &cluster,
         "broker_warning",
-        "--backup-all-topics of broker 2 is ignored",
+        "--backup-retention-ms of broker 2 is ignored",
     );
     assert!(!is_included(&cluster));
 
@@ -244,8 +245,9 @@ fn the_status_names_a_wrong_bucket_before_an_upload_is_due() {
     broker.start_again(&new.flags());
     broker.append("plain", "local");
 
-    let status = eventually_contains("waiting; see the warning below", || {
+    let status = eventually_contains("Warning: ", || {
         let output = broker.run(&["bucket", "status"], b"");
+        assert_eq!(output.status.code(), Some(10), "{output:?}");
         String::from_utf8_lossy(&output.stdout).into_owned()
     });
     assert!(status.contains("lacks the cluster's marker"), "{status}");

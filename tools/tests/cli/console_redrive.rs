@@ -269,12 +269,7 @@ fn each_letter_is_redriven_once_across_a_failover() {
 fn a_restore_keeps_the_progress_of_its_backup() {
     let bucket = tempfile::tempdir().unwrap();
     let url = bucket.path().to_str().unwrap();
-    let flags = [
-        "--bucket",
-        url,
-        "--backup-interval-ms=0",
-        "--backup-all-topics",
-    ];
+    let flags = ["--bucket", url, "--backup-interval-ms=0"];
     let restore = format!("cluster restore --from-bucket {url} --nodes 1");
 
     let mut old = Broker::start_with(&flags);

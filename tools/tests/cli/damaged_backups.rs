@@ -9,7 +9,7 @@ use std::path::Path;
 
 /// Starts a broker whose topics each have one object and one backup for each of the values.
 fn backed_up(bucket: &Bucket, topics: &[(&str, &str)], values: &[&str]) -> Broker {
-    let broker = Broker::start_with(&[&bucket.flags()[..], &["--backup-all-topics"]].concat());
+    let broker = Broker::start_with(&bucket.flags());
     for (topic, options) in topics {
         broker.line(&format!("topic create {topic} {options}"));
     }
@@ -285,13 +285,7 @@ fn a_topic_restore_names_the_deleted_topic_of_the_same_name() {
 #[test]
 fn a_backup_that_is_older_than_the_retention_keeps_its_records() {
     let bucket = Bucket::new();
-    let mut old = Broker::start_with(&[
-        "--bucket",
-        bucket.url(),
-        "--backup-all-topics",
-        "--cleanup-interval-ms",
-        "1h",
-    ]);
+    let mut old = Broker::start_with(&["--bucket", bucket.url(), "--cleanup-interval-ms", "1h"]);
     old.line("topic create brief -p 1 -c retention.ms=2000");
     old.line("topic create lasting -p 1");
     old.append("brief", "a");

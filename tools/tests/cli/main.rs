@@ -2,10 +2,13 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod backup_commands;
+mod backup_defaults;
 mod balancer_commands;
 mod basics;
+mod bucket_clones;
 mod bucket_identity;
 mod bucket_restore;
+mod bucket_throttling;
 mod cli_examples;
 mod client;
 mod cluster;
@@ -29,6 +32,7 @@ mod health;
 mod journal;
 mod link_commands;
 mod operator_mistakes;
+mod pending_changes;
 mod protocol_mismatch;
 mod queue_commands;
 mod queues;

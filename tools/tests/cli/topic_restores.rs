@@ -83,3 +83,25 @@ fn topics_and_tables_return_from_a_backup() {
     assert_eq!(text("consume orders --until-end -f %o=%s,"), "1=b,2=c,3=d,");
     assert_eq!(text("consume orders --group billing --until-end"), "c\nd\n");
 }
+
+#[test]
+fn a_restore_passes_over_an_empty_topic_that_took_the_name() {
+    let broker = Broker::start();
+    broker.line("topic create orders -p 1");
+    broker.append("orders", "old");
+    broker.line("topic delete orders");
+
+    broker.line("topic create orders -p 1");
+    broker.line("backup create");
+    broker.line("topic restore orders --as first");
+    assert_eq!(broker.values("first"), "old");
+
+    broker.append("orders", "new");
+    broker.line("backup create");
+    let plan = broker.line("topic restore orders --as second");
+    assert_eq!(broker.values("second"), "new");
+    assert!(
+        plan["warnings"].to_string().contains("an earlier topic"),
+        "{plan}"
+    );
+}

@@ -139,7 +139,9 @@ impl Controller {
         let image = host.confirmed_image().await.ok_or(Interruption::Deposed)?;
         let catalog = Catalog::read(bucket, *cluster).await?;
 
-        let id = Self::next_id(&mut last_id, &catalog)?;
+        let id = host.next_id(&mut last_id, &catalog).await?;
+        host.check_no_conflict().await?;
+
         let expiry = Expiry {
             now: host.now().wall,
             retention: host.service.tiering.backup_settings().retention,

@@ -16,10 +16,10 @@ use raftline_proto::time::{Monotonic, Timestamp};
 use raftline_services::inquiry::backups::Purpose;
 use raftline_services::tiering::status::BackupSummary;
 use raftline_shard::image::MetadataImage;
+use raftline_tiering::backup::Backup;
 use raftline_tiering::backup::catalog::{self, Catalog};
 use raftline_tiering::backup::cut::{self, BackupHost, BackupOrder, Interruption};
 use raftline_tiering::backup::inspection::{Findings, Inspection};
-use raftline_tiering::backup::{Backup, BackupId};
 use raftline_tiering::bucket::BucketError;
 use raftline_tiering::cleanup::Cleanup;
 use raftline_tiering::limits::STORE_WAIT;
@@ -181,21 +181,6 @@ impl Controller {
         }
     }
 
-    /// Allocates an id above all that this controller has used, including those of uploads that may still arrive.
-    pub fn next_id(last: &mut BackupId, catalog: &Catalog) -> Result<BackupId, OperationError> {
-        let listed = catalog.last_id();
-        if listed.term > last.term {
-            return Err(OperationError::External(format!(
-                "the bucket has objects from a newer controller of this cluster (term {}). If this cluster runs on a \
-                 copy of its data directories, create it with `raftline cluster restore` instead",
-                listed.term
-            )));
-        }
-
-        last.number = last.number.max(listed.number).saturating_add(1);
-        Ok(*last)
-    }
-
     async fn run_adoptions(&self, host: &Host<'_>) {
         loop {
             if self.adoptions.requested_within(Duration::MAX).await {
@@ -294,7 +279,7 @@ impl Controller {
 
         // A bucket that lists objects may still reject uploads. Find that out before any commit is delayed again.
         if matches!(last_failure, Some(OperationError::External(_))) {
-            let id = Self::next_id(&mut last_id, &catalog)?;
+            let id = host.next_id(&mut last_id, &catalog).await?;
             catalog::store_metadata(bucket, *cluster, id, &image, None).await?;
         }
 
@@ -304,10 +289,11 @@ impl Controller {
         } else {
             STORE_WAIT
         };
+        let id = host.next_id(&mut last_id, &catalog).await?;
         let mut order = BackupOrder {
             bucket,
             cluster: *cluster,
-            id: Self::next_id(&mut last_id, &catalog)?,
+            id,
             previous: previous.as_ref(),
             reuses_objects: purpose != Purpose::Repair,
             backup_all_topics: service.tiering.backup_settings().all_topics,
@@ -327,7 +313,7 @@ impl Controller {
             can_improve |= replace_lost(host, &image, &findings, wait).await > 0;
         }
         if can_improve {
-            order.id = Self::next_id(&mut last_id, &catalog)?;
+            order.id = host.next_id(&mut last_id, &catalog).await?;
             order.reuses_objects = false;
             (backup, findings) = take_inspected(host, &order, trusted, &findings).await?;
         }

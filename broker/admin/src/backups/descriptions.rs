@@ -9,7 +9,7 @@ use raftline_proto::ordering::{CollectOrdered, Order};
 use raftline_services::inquiry::backups::BackupInquiry;
 use raftline_services::tiering::status::{BackupSummary, UploadStatus};
 use raftline_shard::image::TopicImage;
-use raftline_shard::topic_configs::tiers::topic_uploads;
+use raftline_shard::topic_configs::tiers::{Exclusion, UploadMode, topic_uploads};
 use raftline_tiering::backup::catalog::Catalog;
 use raftline_tiering::backup::inspection::Findings;
 use raftline_tiering::backup::{self, Backup, BackupId, TopicBackup};
@@ -29,13 +29,15 @@ impl Admin {
 }
 
 impl Backups {
-    /// Lists the backups in the bucket.
+    /// Lists the backups in the bucket. It also reads the marker, so a success shows that the bucket works.
     pub fn list(
         &self,
         _: api::ListBackupsRequest,
     ) -> BoxFuture<'_, Result<api::ListBackupsResponse, OperationError>> {
         Box::pin(async move {
             let (_, catalog) = self.read_catalog().await?;
+            self.guard()?.check_marker().await?;
+
             let backups = catalog.backups().into_iter().map(|backup| {
                 let damaged = catalog.is_damaged(backup.id);
                 api::BackupListing {
@@ -97,8 +99,12 @@ impl Backups {
 
             let mut topics = Vec::new();
             for topic in selected {
-                let exclusion =
-                    topic_uploads(&topic.name, &topic.configs, backup_all_topics).exclusion;
+                let uploads = topic_uploads(&topic.name, &topic.configs, backup_all_topics);
+                let exclusion = match uploads.mode {
+                    UploadMode::On => None,
+                    UploadMode::Paused => Some(Exclusion::CopyDisabled),
+                    UploadMode::Off | UploadMode::Discard => uploads.exclusion,
+                };
                 let unknown = exclusion
                     .is_none()
                     .then_some("no leader has reported the partition's uploads");
@@ -128,7 +134,7 @@ impl Backups {
     }
 
     /// Lists the backups. A wrong or emptied bucket causes an error, instead of an empty list.
-    async fn read_catalog(&self) -> Result<(Arc<dyn Bucket>, Catalog), OperationError> {
+    pub(super) async fn read_catalog(&self) -> Result<(Arc<dyn Bucket>, Catalog), OperationError> {
         let Destination {
             bucket, cluster, ..
         } = self.shared_destination()?;

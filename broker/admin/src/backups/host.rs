@@ -4,7 +4,7 @@ use super::Backups;
 use super::survey::Survey;
 use crate::OperationError;
 use futures_util::future::join_all;
-use raftline_proto::ids::{GroupId, NodeId, Term};
+use raftline_proto::ids::{GroupId, NodeId, Offset, Term};
 use raftline_proto::manifest::Manifest;
 use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::time::Now;
@@ -95,6 +95,15 @@ impl BackupHost for Host<'_> {
             .into_iter()
             .map(|(node, parts)| self.ask_broker(node, attempt, step, parts));
         join_all(calls).await.into_iter().flatten().collect_map()
+    }
+
+    async fn uploaded_up_to(&self, group: GroupId) -> Option<Offset> {
+        let live = Box::pin(self.live_partition(group)).await?;
+        Some(
+            live.manifest
+                .offsets()
+                .map_or(Offset::ZERO, |rows| rows.end),
+        )
     }
 
     fn has_leader(&self, group: GroupId) -> bool {

@@ -85,8 +85,7 @@ impl Backups {
 
     /// Fails unless this broker's bucket has the cluster's marker now.
     pub(super) async fn verify_bucket(&self) -> Result<(), OperationError> {
-        let guard = self.tiering.guard().ok_or_else(|| self.no_bucket())?;
-        Ok(guard.verify().await?)
+        Ok(self.guard()?.verify().await?)
     }
 
     /// Returns the partitions that may have objects.

@@ -23,11 +23,12 @@ pub(super) const CUT_HOLD: Duration = Duration::from_secs(20);
 /// The time for which a routine backup waits for the first upload of a topic.
 pub(super) const JOIN_WAIT: Duration = Duration::from_secs(5);
 
-/// The time for which the deletion of a topic waits for its backup.
-pub(super) const DELETION_WAIT: Duration = Duration::from_secs(10);
+/// The time for which the deletion of a topic waits for its backup if the client has no timeout, and at least.
+pub(super) const DELETION_WAIT: Duration = Duration::from_secs(60);
+pub(super) const DELETION_WAIT_MIN: Duration = Duration::from_secs(2);
 
-/// The time for which deletions wait only briefly, after one has waited in vain.
-pub(super) const DELETION_BACKOFF: Duration = Duration::from_secs(30);
+/// The time after one deletion in which the next needs no new backup, if the last has all its records.
+pub(super) const DELETION_SERIES_GAP: Duration = Duration::from_secs(60);
 
 /// The time for which a verification waits for a repair, which then continues in the background.
 pub(super) const REPAIR_WAIT: Duration = Duration::from_secs(7);

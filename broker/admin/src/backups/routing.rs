@@ -61,7 +61,7 @@ impl Backups {
         Ok(answer.message().ok_or(InquiryError::Unsupported)?)
     }
 
-    fn no_leader(&self, group: GroupId) -> OperationError {
+    pub(super) fn no_leader(&self, group: GroupId) -> OperationError {
         let name = self.view.name_of(group);
         OperationError::Unavailable(format!(
             "partition {name} has no leader: run `raftline cluster health`"

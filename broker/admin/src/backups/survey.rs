@@ -343,7 +343,11 @@ impl Host<'_> {
             } else {
                 warnings::of_buckets(answers, comparison, obstacle)
             },
-            options: warnings::of_options(answers, &tiering.backup_state()),
+            options: warnings::of_options(
+                answers,
+                &tiering.backup_state(),
+                self.service.view.image().feature_level,
+            ),
         };
         *tiering.survey_warnings.lock() = warnings;
 

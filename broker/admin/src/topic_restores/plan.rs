@@ -67,9 +67,22 @@ impl TopicRestores {
             .named(&request.topic)
             .filter(|topic| topic.running_restore().is_some())
             .map(|topic| topic.id);
-        let (backup, id) = self
+        let mut chosen = self
             .search(&candidates, &request.topic, unfinished.as_slice())
             .await?;
+
+        // A client may have created the topic again right after its deletion. Nobody wants that one while it is empty.
+        let older = candidates.partition_point(|listed| listed.id >= chosen.0.id);
+        let mut earlier = Box::pin(self.search(&candidates[older..], &request.topic, &[chosen.1]))
+            .await
+            .ok();
+        if offset_count(&chosen) == 0
+            && let Some(deleted) = earlier.take_if(|deleted| offset_count(deleted) > 0)
+        {
+            chosen = deleted;
+        }
+
+        let (backup, id) = chosen;
         let metadata = backup::load_metadata(bucket, &backup).await?;
         let source = metadata
             .topics
@@ -81,10 +94,11 @@ impl TopicRestores {
             .offsets(id, &backup.topics[&id], &request.limits)
             .await?;
         let mut response = response(name, &backup, &offsets);
+        response
+            .warnings
+            .extend(backup.topics[&id].left_out.clone());
 
-        let older = candidates.partition_point(|listed| listed.id >= backup.id);
-        let earlier_topic =
-            Box::pin(self.earlier_topic(&candidates[older..], &request.topic, id)).await;
+        let earlier_topic = earlier.map(|deleted| earlier_topic(&request.topic, &deleted));
         response.warnings.extend(earlier_topic.clone());
 
         let age_ms = self.broker.clock.now().wall.0.saturating_sub(backup.time.0);
@@ -121,28 +135,6 @@ impl TopicRestores {
         })
     }
 
-    /// Names the last backup of a deleted topic that had the same name as the one to restore. A client may have created
-    /// the topic again right after its deletion, and the operator then wants the deleted one.
-    async fn earlier_topic(
-        &self,
-        older: &[ListedBackup],
-        name: &str,
-        id: TopicId,
-    ) -> Option<String> {
-        let (backup, earlier) = self.search(older, name, &[id]).await.ok()?;
-        let partitions = backup.topics[&earlier].partitions.iter();
-        let offsets: u64 = partitions
-            .map(|partition| partition.cut.end.since(partition.cut.start))
-            .sum();
-
-        Some(format!(
-            "an earlier topic named {} was deleted. Its last backup is {}, with {offsets} offsets. To restore that \
-             topic, add --backup {1}",
-            DisplayName(name),
-            backup.id
-        ))
-    }
-
     /// Returns the first candidate that has the records of the topic `name`, and the topic's id.
     async fn search(
         &self,
@@ -172,7 +164,7 @@ impl TopicRestores {
                     continue;
                 };
 
-                if topic.left_out.is_none() {
+                if topic.is_restorable() {
                     return Ok((backup, id));
                 }
                 reason = reason.or_else(|| topic.left_out.clone());
@@ -271,6 +263,24 @@ impl TopicRestores {
     }
 }
 
+/// Names the last backup of a deleted topic that had the same name as the one to restore.
+fn earlier_topic(name: &str, deleted: &(Backup, TopicId)) -> String {
+    format!(
+        "an earlier topic named {} was deleted. Its last backup is {}, with {} offsets. To restore that topic, add \
+         --backup {1}",
+        DisplayName(name),
+        deleted.0.id,
+        offset_count(deleted)
+    )
+}
+
+fn offset_count((backup, topic): &(Backup, TopicId)) -> u64 {
+    let partitions = backup.topics[topic].partitions.iter();
+    partitions
+        .map(|partition| partition.cut.end.since(partition.cut.start))
+        .sum()
+}
+
 pub(super) fn find_backup(
     backups: &[ListedBackup],
     id: &str,
@@ -335,7 +345,7 @@ fn check_source(
             .partitions
             .iter()
             .any(|partition| partition.term == Term::ZERO);
-        if is_needed && (lacks_cut || topic.left_out.is_some()) {
+        if is_needed && (lacks_cut || !topic.is_restorable()) {
             return Err(incomplete(&topic.name));
         }
     }

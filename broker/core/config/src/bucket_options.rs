@@ -1,6 +1,7 @@
 //! The options for the bucket and for backups.
 
-use super::{ConfigError, Reader, sources};
+use super::sources::{self, Origin};
+use super::{ConfigError, Reader};
 use hyper::Uri;
 use raftline_proto::backups::BackupSettings;
 use std::fmt;
@@ -15,6 +16,11 @@ pub struct BucketOptions {
     pub memory_bytes: u64,
     /// This broker's options for backups, which the cluster merges with those of the other brokers.
     pub backups: BackupSettings,
+    /// Whether `backup-all-topics` is set. Its default does not apply to a cluster whose upgrade is not finalized.
+    pub has_chosen_topics: bool,
+    /// Whether ordinary topics are uploaded only for a backup. A development broker then writes each record once, unless
+    /// it runs long enough for one.
+    pub uploads_on_demand: bool,
     /// The interval at which unused objects are deleted.
     pub cleanup_interval: Duration,
 }
@@ -123,6 +129,10 @@ impl Reader<'_> {
         let backup_all_topics = self.required("backup-all-topics", "true or false", |text| {
             text.parse().ok()
         })?;
+        let has_chosen_topics = self
+            .values
+            .get("backup-all-topics")
+            .is_some_and(|value| value.origin != Origin::Default);
 
         let url = self.optional("bucket", URL_RULE, |text| Some(text.to_owned()))?;
         let missing = dev_dir.map_or(MissingRoot::Fail, |_| MissingRoot::Create);
@@ -139,7 +149,9 @@ impl Reader<'_> {
                 .is_none_or(|peers| peers.texts.len() == 1);
 
         let location = match (url.as_deref(), dev_dir.filter(|_| is_alone)) {
-            (None, None) if backup_all_topics => return Err(needed_by("backup-all-topics")),
+            (None, None) if backup_all_topics && has_chosen_topics => {
+                return Err(needed_by("backup-all-topics"));
+            }
             (Some("none"), _) | (None, None) => return Ok(None),
             (Some(url), _) => self.bucket_location(url, missing)?,
             (None, Some(directory)) => BucketLocation::Directory {
@@ -156,6 +168,8 @@ impl Reader<'_> {
                 interval: backup_interval,
                 retention: backup_retention,
             },
+            has_chosen_topics,
+            uploads_on_demand: dev_dir.is_some(),
             cleanup_interval,
         }))
     }

@@ -396,22 +396,22 @@ pub const KEYS: &[Key] = &[
     unset(
         "default-segment-bytes",
         "SIZE",
-        "Default segment size for new topics [default: 64MiB]",
+        "Default segment.bytes of all topics [default: 64MiB]",
     ),
     unset(
         "default-retention-ms",
         "MS",
-        "Default retention.ms for new topics; -1 means no limit [default: 7 days]",
+        "Default retention.ms of all topics; -1 means no limit [default: 7 days]",
     ),
     unset(
         "default-retention-bytes",
         "SIZE",
-        "Default retention.bytes for new topics [default: no limit]",
+        "Default retention.bytes of all topics [default: no limit]",
     ),
     unset(
         "default-max-message-bytes",
         "SIZE",
-        "Default max.message.bytes for new topics [default: 1048588]",
+        "Default max.message.bytes of all topics [default: 1048588]",
     ),
     one(
         "metrics-series-max",
@@ -596,8 +596,8 @@ pub const KEYS: &[Key] = &[
         "stale-metadata-writes",
         "BOOL",
         "false",
-        "Accept writes after a start even if no controller can be reached. They are lost if their topic was \
-         deleted while this broker was down",
+        "Accept writes and linearizable reads after a start even if no controller can be reached. Their topic \
+         may have been deleted while this broker was down",
     ),
     Key {
         arity: Arity::Switch,

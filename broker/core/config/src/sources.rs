@@ -154,6 +154,12 @@ pub fn command(name: &'static str) -> Command {
 
         let arg = Arg::new(key.name).long(key.name).help(help);
         command = command.arg(match key.arity {
+            Arity::Switch if key.default == Some("true") => arg
+                .value_name("true|false")
+                .value_parser(clap::value_parser!(bool))
+                .num_args(..=1)
+                .require_equals(true)
+                .default_missing_value("true"),
             Arity::Switch => arg.action(ArgAction::SetTrue),
             Arity::One => arg.value_name(key.value).action(ArgAction::Set),
             Arity::Many => arg.value_name(key.value).action(ArgAction::Append),
@@ -275,7 +281,7 @@ fn from_flags(key: &Key, matches: &ArgMatches) -> Option<Value> {
     }
 
     let texts = match key.arity {
-        Arity::Switch => vec![matches.get_flag(key.name).to_string()],
+        Arity::Switch => vec![matches.get_one::<bool>(key.name)?.to_string()],
         Arity::One | Arity::Many => matches.get_many::<String>(key.name)?.cloned().collect(),
     };
 

@@ -33,6 +33,9 @@ pub const PARKED_TIER_REQUESTS_MAX: usize = 16;
 /// The time for which compaction waits for an upload. It then proceeds, and the next upload is a new base.
 pub const UPLOAD_WAIT_MAX: Duration = Duration::from_secs(3600);
 
+/// The time for which a compaction that `max.compaction.lag.ms` demands waits for an upload or a backup.
+pub const URGENT_UPLOAD_WAIT_MAX: Duration = Duration::from_secs(60);
+
 /// The maximum number of controller commands that wait for their reply.
 pub const PARKED_COMMANDS_MAX: usize = 1_024;
 
@@ -83,7 +86,7 @@ pub const PREFERRED_CHECKS_PER_WAIT: u32 = 10;
 
 /// The highest feature level that this version supports. docs/upgrades.md lists the data formats that each level
 /// adds. A format is not written to disk or sent to a peer before the cluster reaches its level.
-pub const FEATURE_LEVEL_MAX: u32 = 17;
+pub const FEATURE_LEVEL_MAX: u32 = 18;
 
 /// The feature level that adds snapshots to the metadata log, and trims the log below them.
 pub const SNAPSHOT_LEVEL: u32 = 3;
@@ -158,8 +161,30 @@ pub const TOPIC_DEFAULTS_LEVEL: u32 = 16;
 /// The feature level from which a topic stores a broker's `--default-*` options apart from its own configs.
 pub const FALLBACKS_LEVEL: u32 = 17;
 
+/// The feature level from which the metadata has the brokers' `--default-*` options, which apply to existing topics.
+pub const TOPIC_OPTIONS_LEVEL: u32 = 18;
+
+/// The feature level from which the metadata tracks a topic's deletion or config change until it is in force.
+pub const TOPIC_CHANGES_LEVEL: u32 = 18;
+
+/// The most unconfirmed topic changes that one heartbeat lists. All later changes then count as unconfirmed.
+pub const UNCONFIRMED_CHANGES_MAX: usize = 1_024;
+
+/// The feature level from which a topic stores that nobody chose its replication factor.
+pub const DEFAULT_REPLICATION_LEVEL: u32 = 18;
+
+/// The most partitions that start to gain replicas in one turn of the controller.
+pub const REPLICA_ADDITIONS_AT_ONCE: usize = 64;
+
 /// The feature level from which the metadata has the identity of the bucket and the settings of backups.
 pub const BACKUP_STATE_LEVEL: u32 = 17;
+
+/// The feature level from which backups include every topic by default. An upgrade thus starts no large upload before
+/// it is finalized.
+pub const BACKUP_ALL_TOPICS_LEVEL: u32 = 18;
+
+/// The feature level from which the metadata has the last id of a backup or a clean-up.
+pub const BACKUP_IDS_LEVEL: u32 = 18;
 
 /// The feature level from which a manifest's rows say from when their records age.
 pub const ROW_TIMES_LEVEL: u32 = 17;

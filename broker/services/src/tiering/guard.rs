@@ -21,8 +21,7 @@ use tokio::time::{Instant, sleep, timeout};
 pub struct GuardedBucket {
     bucket: Arc<dyn Bucket>,
     standing: Arc<Standing>,
-    url: String,
-    backup_options: BackupOptions,
+    options: BucketOptions,
     is_private: bool,
     knowledge: Mutex<Knowledge>,
     /// The time of the first write that waited for the controller.
@@ -52,8 +51,7 @@ impl GuardedBucket {
         Self {
             bucket,
             standing: Arc::clone(standing),
-            url: options.location.to_string(),
-            backup_options: BackupOptions(options.backups),
+            options: options.clone(),
             is_private,
             knowledge: Mutex::default(),
             waiting_since: OnceLock::new(),
@@ -100,6 +98,11 @@ impl GuardedBucket {
             )));
         }
 
+        self.check_marker().await
+    }
+
+    /// Reads the marker, and fails if the bucket does not return it. Succeeds until the cluster has adopted a bucket.
+    pub async fn check_marker(&self) -> Result<(), BucketError> {
         let Some(id) = self.standing.bucket() else {
             return Ok(());
         };
@@ -113,7 +116,7 @@ impl GuardedBucket {
         Err(BucketError::Misconfigured(format!(
             "the bucket {} of broker {} lacks the cluster's marker, so it is another bucket or was emptied. \
              {MARKER_ADVICE}",
-            self.url,
+            self.options.location,
             self.standing.identity.node()
         )))
     }
@@ -154,8 +157,8 @@ impl GuardedBucket {
         };
 
         BucketReport {
-            url: self.url.clone(),
-            backup_options: self.backup_options,
+            url: self.options.location.to_string(),
+            backup_options: BackupOptions(self.standing.settings_of(&self.options)),
             is_private: self.is_private,
             outcome,
         }

@@ -3,11 +3,13 @@
 
 use crate::inquiry::survey::{Origin, Question};
 use crate::local_node::LocalNode;
+use raftline_config::BucketOptions;
 use raftline_engine::view::NodeView;
 use raftline_identity::Identity;
 use raftline_proto::backups::{BackupSettings, BackupState, BucketId};
 use raftline_proto::ids::NodeId;
 use raftline_proto::ordering::CollectOrdered;
+use raftline_shard::limits::BACKUP_ALL_TOPICS_LEVEL;
 use std::sync::Arc;
 use tokio::sync::watch;
 
@@ -16,12 +18,12 @@ pub(super) struct Standing {
     pub(super) identity: Arc<Identity>,
     pub(super) view: Arc<NodeView>,
     /// `None` without a bucket.
-    own_options: Option<BackupSettings>,
+    own_options: Option<BucketOptions>,
     pub(super) question: watch::Sender<Option<Question>>,
 }
 
 impl Standing {
-    pub(super) fn new(node: &LocalNode, own_options: Option<BackupSettings>) -> Self {
+    pub(super) fn new(node: &LocalNode, own_options: Option<BucketOptions>) -> Self {
         Self {
             identity: Arc::clone(&node.identity),
             view: Arc::clone(&node.view),
@@ -47,6 +49,16 @@ impl Standing {
         self.identity.is_original().then_some(Origin::Original)
     }
 
+    /// Returns the backup settings that a broker with these options asks for, at the cluster's feature level.
+    pub(super) fn settings_of(&self, options: &BucketOptions) -> BackupSettings {
+        let mut settings = options.backups;
+        if !options.has_chosen_topics {
+            settings.all_topics = self.view.image().feature_level >= BACKUP_ALL_TOPICS_LEVEL;
+        }
+
+        settings
+    }
+
     /// Returns the state of backups, with this broker's current options.
     pub(super) fn state(&self) -> BackupState {
         let mut state = BackupState::clone(&self.view.image().backups);
@@ -58,8 +70,10 @@ impl Standing {
                 .map(|(node, options)| (NodeId(*node), options.0))
                 .collect_map();
         }
-        if let Some(options) = self.own_options {
-            state.options.insert(self.identity.node(), options);
+        if let Some(options) = &self.own_options {
+            state
+                .options
+                .insert(self.identity.node(), self.settings_of(options));
         }
 
         state

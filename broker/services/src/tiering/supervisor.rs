@@ -13,7 +13,7 @@ use raftline_proto::ids::{ClusterId, GroupId, Index, PartitionIndex, Term};
 use raftline_shard::image::TopicImage;
 use raftline_shard::limits::{ROW_TIMES_LEVEL, TIERING_LEVEL};
 use raftline_shard::topic_configs::Settings;
-use raftline_shard::topic_configs::tiers::topic_uploads;
+use raftline_shard::topic_configs::tiers::{Exclusion, topic_uploads};
 use raftline_tiering::archiver::{UploadMode, UploadPolicy};
 use raftline_tiering::folder::Folder;
 use std::collections::HashMap;
@@ -76,7 +76,7 @@ impl Supervisor {
                         .map(|topic| {
                             (
                                 Arc::clone(topic),
-                                settings_of(topic, all_topics, image.feature_level),
+                                self.settings_of(topic, all_topics, image.feature_level),
                             )
                         })
                         .collect();
@@ -152,6 +152,38 @@ impl Supervisor {
         while self.tasks.try_join_next().is_some() {}
     }
 
+    fn settings_of(
+        &self,
+        topic: &TopicImage,
+        all_topics: bool,
+        feature_level: u32,
+    ) -> UploadSettings {
+        let settings = Settings::of(&topic.configs);
+        let uploads = topic_uploads(&topic.name, &topic.configs, all_topics);
+        let defaults = UploadPolicy::default();
+        let is_ordinary = topic_uploads(&topic.name, &topic.configs, false).exclusion
+            == Some(Exclusion::NotSelected);
+
+        // Nobody has chosen an ordinary topic's segment size with the cost of small objects in mind.
+        let mut object_bytes = defaults.object_bytes;
+        if !is_ordinary {
+            object_bytes = object_bytes.min(settings.segment_bytes);
+        }
+
+        UploadSettings {
+            policy: UploadPolicy {
+                mode: uploads.mode,
+                object_bytes,
+                lag_bytes: uploads.lag_bytes.unwrap_or(object_bytes),
+                lag: uploads.lag.unwrap_or(defaults.lag),
+                is_on_demand: is_ordinary && self.store.options.uploads_on_demand,
+                stores_times: feature_level >= ROW_TIMES_LEVEL,
+                ..defaults
+            },
+            batch_bytes_max: settings.message_bytes_max.into(),
+        }
+    }
+
     fn start(
         &mut self,
         uploader: Arc<Uploader>,
@@ -173,24 +205,5 @@ impl Supervisor {
 impl Drop for Assignment {
     fn drop(&mut self) {
         self.task.abort();
-    }
-}
-
-fn settings_of(topic: &TopicImage, all_topics: bool, feature_level: u32) -> UploadSettings {
-    let settings = Settings::of(&topic.configs);
-    let uploads = topic_uploads(&topic.name, &topic.configs, all_topics);
-    let defaults = UploadPolicy::default();
-    let object_bytes = defaults.object_bytes.min(settings.segment_bytes);
-
-    UploadSettings {
-        policy: UploadPolicy {
-            mode: uploads.mode,
-            object_bytes,
-            lag_bytes: uploads.lag_bytes.unwrap_or(object_bytes),
-            lag: uploads.lag.unwrap_or(defaults.lag),
-            stores_times: feature_level >= ROW_TIMES_LEVEL,
-            ..defaults
-        },
-        batch_bytes_max: settings.message_bytes_max.into(),
     }
 }

@@ -213,7 +213,11 @@ impl Uploader {
                 .awaited
                 .get_or_insert((end, self.clock.monotonic()));
         }
-        progress.allowed_lag = policy.lag;
+        progress.allowed_lag = if policy.is_on_demand {
+            Duration::MAX
+        } else {
+            policy.lag
+        };
         progress.uses_bucket = is_uploading || !tiers.manifest.rows.is_empty();
 
         let inherited = tiers

@@ -85,6 +85,8 @@ pub struct UploadPolicy {
     pub lag_bytes: u64,
     /// The time after which waiting records start an upload.
     pub lag: Duration,
+    /// Whether the lags are ignored, so that only a backup or a compaction starts an upload.
+    pub is_on_demand: bool,
     /// The number of rows in a page, at least 4.
     pub page_rows: usize,
     /// Whether the feature level allows [`Row::times`].
@@ -123,6 +125,7 @@ impl Default for UploadPolicy {
             object_bytes: OBJECT_BYTES,
             lag_bytes: OBJECT_BYTES,
             lag: UPLOAD_DELAY,
+            is_on_demand: false,
             page_rows: PAGE_ROWS,
             stores_times: true,
         }
@@ -271,10 +274,12 @@ impl<L: LeaderLog> Archiver<L> {
 
         let now = self.log.now().monotonic;
         let waited = now.since(*self.waiting_since.get_or_insert(now));
-        waited >= self.policy.lag
+        let is_lagging = waited >= self.policy.lag
             || self
                 .waiting_bytes(status)
-                .is_none_or(|bytes| bytes >= self.policy.lag_bytes)
+                .is_none_or(|bytes| bytes >= self.policy.lag_bytes);
+
+        status.is_upload_awaited || is_lagging && !self.policy.is_on_demand
     }
 
     fn waiting_bytes(&self, status: &TierStatus) -> Option<u64> {

@@ -73,7 +73,7 @@ pub struct StoredMetadata {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TopicBackup {
     pub name: String,
-    /// The reason why the backup has only the topic's end offsets, for people.
+    /// The reason why the backup lacks the topic's records, or the last of them, for people.
     pub left_out: Option<String>,
     /// In the order of the partition indexes.
     pub partitions: Vec<PartitionBackup>,
@@ -128,6 +128,14 @@ impl Backup {
     pub fn ends_before(&self, folder: Folder, offset: Offset) -> bool {
         self.partition(folder)
             .is_none_or(|partition| partition.cut.end <= offset)
+    }
+}
+
+impl TopicBackup {
+    /// Returns whether the backup is complete for this topic, or has at least some of its records.
+    #[must_use]
+    pub fn is_restorable(&self) -> bool {
+        self.left_out.is_none() || self.partitions.iter().any(|part| !part.cut.is_empty())
     }
 }
 

@@ -3,6 +3,7 @@
 //! ```text
 //! CLUSTER/ID.marker          the bucket's identity, which the metadata also has
 //! CLUSTER/NODE-NONCE.probe   written by a broker after its start. Brokers share a bucket if they see each other's
+//! CLUSTER/conflict           written by a cluster that has found a clone's backups. It stops the clone's clean-ups
 //! ```
 
 use crate::backup::catalog::parse_hex_id;
@@ -27,6 +28,8 @@ pub struct FolderContents {
     pub probes: BTreeSet<String>,
     /// Whether there are backups or objects of partitions.
     pub has_data: bool,
+    /// Whether two clusters with this id have used the bucket.
+    pub has_conflict: bool,
 }
 
 impl ClusterFolder<'_> {
@@ -46,6 +49,8 @@ impl ClusterFolder<'_> {
                 contents.markers.insert(BucketId(id));
             } else if object.name.ends_with(".probe") {
                 contents.probes.insert(object.name);
+            } else if object.name == CONFLICT {
+                contents.has_conflict = true;
             }
         }
 
@@ -102,6 +107,19 @@ impl ClusterFolder<'_> {
         Ok(())
     }
 
+    /// Notes that two clusters with this id use the bucket.
+    pub async fn put_conflict(&self) -> Result<(), BucketError> {
+        let text = "A cluster and its clone have both used this folder. Neither deletes objects while this one exists.\n";
+        self.bucket
+            .put(&self.key(CONFLICT), vec![Bytes::from(text)])
+            .await
+    }
+
+    /// Lets clean-ups resume.
+    pub async fn delete_conflict(&self) -> Result<(), BucketError> {
+        self.bucket.delete(&self.key(CONFLICT)).await
+    }
+
     fn marker_key(&self, id: BucketId) -> String {
         self.key(&format!("{id}.marker"))
     }
@@ -110,3 +128,5 @@ impl ClusterFolder<'_> {
         format!("{}/{name}", self.cluster)
     }
 }
+
+const CONFLICT: &str = "conflict";

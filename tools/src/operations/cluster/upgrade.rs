@@ -8,8 +8,10 @@ use crate::support::global_options::GlobalOptions;
 use crate::support::output::{OutputFormat, print, print_json, table};
 use crate::support::snapshot::ClusterSnapshot;
 use crate::support::timeouts;
+use crate::transfers::backup::first_upload::FirstUpload;
 use clap::Subcommand;
 use raftline_client::descriptions::NodeStatus;
+use raftline_shard::limits::BACKUP_ALL_TOPICS_LEVEL;
 use serde_json::json;
 use std::process::ExitCode;
 
@@ -35,22 +37,42 @@ fn max_level(status: &NodeStatus) -> u32 {
 }
 
 pub(super) async fn finalize(common: &GlobalOptions, to: Option<u32>) -> anyhow::Result<ExitCode> {
-    let raised = async { anyhow::Ok(common.client().await?.admin().finalize_upgrade(to).await?) };
+    let admin = timeouts::bounded(common, common.client()).await?.admin();
+    let mut upload = Box::pin(FirstUpload::measure(common, &admin)).await;
+
+    let raised = async { anyhow::Ok(admin.finalize_upgrade(to).await?) };
     let level = timeouts::bounded(common, raised).await?;
+    if upload.is_some() && !FirstUpload::has_begun(common, &admin).await {
+        upload = None;
+    }
+
     let highest = if to.is_none() {
         ", the highest that all its brokers support"
     } else {
         ""
     };
-    let text = format!("the cluster is at feature level {level}{highest}\n");
-    common.print(&text, &json!({ "feature_level": level }))?;
+    let mut text = format!("the cluster is at feature level {level}{highest}\n");
+    text.extend(upload.as_ref().map(FirstUpload::announcement));
+    common.print(
+        &text,
+        &json!({ "feature_level": level, "first_upload": upload }),
+    )?;
 
     Ok(ExitCode::SUCCESS)
 }
 
-pub(super) fn show(sight: &ClusterSnapshot, output: OutputFormat) -> anyhow::Result<()> {
+pub(super) async fn show(common: &GlobalOptions, sight: &ClusterSnapshot) -> anyhow::Result<()> {
     let levels = sight.state().levels();
-    if output == OutputFormat::Json {
+    let mut upload = None;
+    if let Some(levels) = levels
+        && levels.now < BACKUP_ALL_TOPICS_LEVEL
+        && levels.next() >= Some(BACKUP_ALL_TOPICS_LEVEL)
+    {
+        let admin = timeouts::bounded(common, common.client()).await?.admin();
+        upload = Box::pin(FirstUpload::measure(common, &admin)).await;
+    }
+
+    if common.output == OutputFormat::Json {
         let brokers = sight.nodes.iter().map(|(node, status)| {
             let status = status.as_ref().ok();
             json!({
@@ -65,6 +87,7 @@ pub(super) fn show(sight: &ClusterSnapshot, output: OutputFormat) -> anyhow::Res
             "feature_level": levels.map(|levels| levels.now),
             "known_by_all": levels.and_then(|levels| levels.known_by_all),
             "brokers": brokers,
+            "first_upload": upload,
         }))?;
         return Ok(());
     }
@@ -97,8 +120,13 @@ pub(super) fn show(sight: &ClusterSnapshot, output: OutputFormat) -> anyhow::Res
     let rows: Vec<Vec<String>> = rows.collect();
     let brokers = table(&[">NODE", "VERSION", ">MAX LEVEL"], &rows);
 
+    let preview = upload
+        .as_ref()
+        .map(FirstUpload::preview)
+        .unwrap_or_default();
+
     Ok(print(&format!(
-        "the cluster is at feature level {}; {hint}\n\n{brokers}",
+        "the cluster is at feature level {}; {hint}\n{preview}\n{brokers}",
         levels.now
     ))?)
 }

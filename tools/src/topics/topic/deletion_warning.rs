@@ -1,4 +1,4 @@
-//! Warns when a change of configs lets retention or compaction delete a topic's existing records.
+//! Warns when a change of configs lets retention or compaction delete a topic's existing records, or ends its backups.
 
 use crate::support::clock::wall_ms;
 use crate::support::global_options::GlobalOptions;
@@ -7,11 +7,12 @@ use crate::support::output::{count, counted};
 use crate::support::partitions::offset_ranges;
 use crate::support::units::format_millis;
 use raftline_client::descriptions::TopicDescription;
-use raftline_client::{Admin, PartitionIndex, StartAt, Timestamp, TopicPartition};
+use raftline_client::{Admin, BackupCallError, PartitionIndex, StartAt, Timestamp, TopicPartition};
+use raftline_proto::backup_api::DescribeBackupSettingsRequest;
 use raftline_proto::limits::FUTURE_MS_MAX;
 use raftline_proto::ordering::CollectOrdered;
 use raftline_shard::topic_configs::Settings;
-use raftline_shard::topic_configs::tiers::may_leave_disk;
+use raftline_shard::topic_configs::tiers::{may_leave_disk, topic_uploads};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::timeout;
@@ -66,6 +67,7 @@ async fn effects(
     (set, reset): (&BTreeMap<String, String>, &[String]),
     patience: Duration,
 ) -> Vec<String> {
+    let lost_backups = lost_backups(admin, name, &described, (set, reset), patience).await;
     let indexes = described
         .topic
         .into_iter()
@@ -96,7 +98,7 @@ async fn effects(
         rules.push(("only the records on its disks".to_owned(), StartAt::End));
     }
 
-    let mut effects = Vec::new();
+    let mut effects = Vec::from_iter(lost_backups.map(str::to_owned));
     for (rule, kept_from) in rules {
         let records = match timeout(patience, records_before(admin, &partitions, kept_from)).await {
             Ok(Ok(0)) => continue,
@@ -109,6 +111,44 @@ async fn effects(
     }
 
     effects
+}
+
+/// Describes the records that later backups lack because of the change, if there are any.
+async fn lost_backups(
+    admin: &Admin,
+    name: &str,
+    described: &TopicDescription,
+    (set, reset): (&BTreeMap<String, String>, &[String]),
+    patience: Duration,
+) -> Option<&'static str> {
+    let chosen = described.configs.iter().filter(|config| !config.is_default);
+    let before: BTreeMap<_, _> = chosen
+        .map(|it| (it.name.clone(), it.value.clone()))
+        .collect_map();
+    let mut after = before.clone();
+    after.retain(|config, _| !reset.contains(config));
+    after.extend(set.clone());
+
+    let effect = |all_topics| {
+        let [before, after] =
+            [&before, &after].map(|configs| topic_uploads(name, configs, all_topics));
+        if before.is_backed_up() && !after.is_backed_up() {
+            Some("its records out of all new backups")
+        } else if before.exclusion.is_none() && after.exclusion.is_some() {
+            Some("its new records out of the backups")
+        } else {
+            None
+        }
+    };
+    let possible = effect(true).or(effect(false))?;
+
+    let calls = admin.backup_calls();
+    let request = DescribeBackupSettingsRequest {};
+    match timeout(patience, calls.describe_backup_settings(&request)).await {
+        Ok(Ok(settings)) => effect(settings.all_topics),
+        Ok(Err(BackupCallError::Disabled(_))) => None,
+        Ok(Err(_)) | Err(_) => Some(possible),
+    }
 }
 
 /// Describes each limit that has become stricter, with the position from which it deletes nothing.

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 /// The figures of each partition whose leader responded, by Raft group.
 #[derive(Default)]
-pub(super) struct TopicUsage {
+pub(crate) struct TopicUsage {
     bytes: HashMap<u64, u64>,
     records: HashMap<u64, u64>,
 }
@@ -21,7 +21,7 @@ pub(super) struct TopicUsage {
 impl TopicUsage {
     /// Asks each leader for its status, which needs `describe` on the cluster. Without that permission, looks up the
     /// offsets of each partition, and leaves the sizes unknown. Leaders that respond slowly are left out.
-    pub(super) async fn fetch(
+    pub(crate) async fn fetch(
         common: &GlobalOptions,
         admin: &Admin,
         metadata: &ClusterMetadata,
@@ -95,7 +95,7 @@ impl TopicUsage {
     }
 
     /// Returns the size of one replica of the topic, or `None` if a partition's size is unknown.
-    pub(super) fn bytes(&self, topic: &TopicInfo) -> Option<u64> {
+    pub(crate) fn bytes(&self, topic: &TopicInfo) -> Option<u64> {
         topic
             .partitions
             .iter()

@@ -102,7 +102,7 @@ pub(super) fn included(backup: &BackupDescription) -> impl Iterator<Item = &Back
     backup
         .topics
         .iter()
-        .filter(|topic| topic.left_out.is_empty())
+        .filter(|topic| topic.left_out.is_empty() || topic.offset_count > 0)
 }
 
 fn left_out(backup: &BackupDescription) -> impl Iterator<Item = &BackupTopic> {

@@ -1,7 +1,7 @@
 //! `raftline backup configure`.
 
 use crate::support::global_options::GlobalOptions;
-use crate::support::output::{counted, table};
+use crate::support::output::{counted, note, table};
 use crate::support::units::format_millis;
 use crate::support::{clock, input};
 use clap::Args;
@@ -32,23 +32,27 @@ pub(super) async fn run(
     calls: &BackupCalls,
     args: &ConfigureArgs,
 ) -> anyhow::Result<ExitCode> {
-    if input::must_ask(common) && (args.retention.is_some() || args.reset) {
-        confirm_expiry(calls, args.retention).await?;
-    }
-
     let request = pb::ConfigureBackupsRequest {
         all_topics: args.all_topics,
         interval_ms: args.interval,
         retention_ms: args.retention,
         reset: args.reset,
     };
-    let settings = if request == pb::ConfigureBackupsRequest::default() {
-        calls
-            .describe_backup_settings(&pb::DescribeBackupSettingsRequest {})
-            .await?
-    } else {
-        calls.configure_backups(&request).await?
-    };
+    let mut settings = calls
+        .describe_backup_settings(&pb::DescribeBackupSettingsRequest {})
+        .await?;
+
+    if request != pb::ConfigureBackupsRequest::default() {
+        if input::must_ask(common) {
+            confirm_losses(calls, &settings, args).await?;
+        }
+
+        let changed = calls.configure_backups(&request).await?;
+        for effect in lost_protection(&settings, changed.all_topics, changed.interval_ms) {
+            note(&format!("warning: the cluster now takes {effect}"));
+        }
+        settings = changed;
+    }
 
     let interval = match settings.interval_ms {
         0 => "only on request".to_owned(),
@@ -91,16 +95,65 @@ pub(super) async fn run(
     Ok(ExitCode::SUCCESS)
 }
 
-/// Asks before a shorter retention lets backups expire. `None` stands for a reset to the brokers' option.
-async fn confirm_expiry(calls: &BackupCalls, retention_ms: Option<u64>) -> anyhow::Result<()> {
-    let current = calls
-        .describe_backup_settings(&pb::DescribeBackupSettingsRequest {})
-        .await?;
+/// Asks before a change that ends the protection of some records.
+async fn confirm_losses(
+    calls: &BackupCalls,
+    current: &pb::BackupSettings,
+    args: &ConfigureArgs,
+) -> anyhow::Result<()> {
+    // The brokers do not report their options while stored values override them, so a reset may have any effect.
+    let all_topics = args
+        .all_topics
+        .unwrap_or(current.all_topics && !(args.reset && current.all_topics_stored));
+    let interval_ms = match args.interval {
+        Some(ms) => ms,
+        None if args.reset && current.interval_stored => 0,
+        None => current.interval_ms,
+    };
+    let verb = if args.reset { "may" } else { "will" };
+
+    let mut losses = Vec::new();
+    for effect in lost_protection(current, all_topics, interval_ms) {
+        losses.push(format!("The cluster {verb} take {effect}."));
+    }
+    if args.retention.is_some() || args.reset {
+        losses.extend(expiry(calls, current, args.retention).await?);
+    }
+
+    if losses.is_empty() {
+        return Ok(());
+    }
+    input::confirm(&losses.join("\n"), "nothing was changed").await
+}
+
+/// Describes the backups that end with these new values.
+fn lost_protection(
+    before: &pb::BackupSettings,
+    all_topics: bool,
+    interval_ms: u64,
+) -> Vec<&'static str> {
+    let mut effects = Vec::new();
+    if before.all_topics && !all_topics {
+        effects.push("no more backups of ordinary topics, unless they have raftline.backup=true");
+    }
+    if before.interval_ms > 0 && interval_ms == 0 {
+        effects.push("no more periodic backups");
+    }
+
+    effects
+}
+
+/// Describes the backups that a shorter retention lets expire. `None` stands for a reset to the brokers' option.
+async fn expiry(
+    calls: &BackupCalls,
+    current: &pb::BackupSettings,
+    retention_ms: Option<u64>,
+) -> anyhow::Result<Option<String>> {
     let retention_ms = match retention_ms {
         Some(ms) if ms < current.retention_ms => ms,
         // The brokers do not report their option while a stored value overrides it.
         None if current.retention_stored => 0,
-        Some(_) | None => return Ok(()),
+        Some(_) | None => return Ok(None),
     };
 
     let mut backups = calls
@@ -114,15 +167,14 @@ async fn confirm_expiry(calls: &BackupCalls, retention_ms: Option<u64>) -> anyho
     backups.pop();
     backups.retain(|backup| backup.time_ms < expiry_ms);
     if backups.is_empty() {
-        return Ok(());
+        return Ok(None);
     }
 
-    let summary = format!(
+    Ok(Some(format!(
         "With the new retention, the next clean-up can delete up to {} of {}.",
         backups.len(),
         counted(total, "backup")
-    );
-    input::confirm(&summary, "nothing was changed").await
+    )))
 }
 
 /// Parses a duration. It needs a unit, because `--retention 7` must not mean 7 milliseconds.

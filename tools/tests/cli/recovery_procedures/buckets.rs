@@ -9,9 +9,6 @@ pub fn bucket_backups(page: &Procedure) {
     let url = bucket.path().to_str().unwrap();
     let broker = Broker::start_with(&["--bucket", url]);
 
-    let configure = page.command("backup configure --all-topics true");
-    broker.ok(&configure.split(' ').collect::<Vec<_>>(), b"");
-
     broker.ok(&["topic", "create", "NAME", "-p", "1"], b"");
     broker.ok(&["produce", "NAME"], b"good\n");
 

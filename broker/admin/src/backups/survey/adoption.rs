@@ -13,6 +13,7 @@ use raftline_proto::backup_api as api;
 use raftline_proto::backups::BucketId;
 use raftline_proto::ids::{GroupId, Offset};
 use raftline_services::inquiry::survey::Origin;
+use raftline_tiering::backup::catalog::Catalog;
 use raftline_tiering::backup::cut::{BackupHost, Interruption};
 use raftline_tiering::backup::inspection::Findings;
 use raftline_tiering::bucket::Bucket;
@@ -132,6 +133,14 @@ impl Host<'_> {
             risk = Some(UNKNOWN_UPLOADS_CAUSE.to_owned());
         }
 
+        let Destination {
+            bucket, cluster, ..
+        } = service.destination()?;
+        let catalog = Catalog::read(&bucket, cluster).await?;
+        if risk.is_none() && ownership == Ownership::Proven && self.is_contested(&catalog).await? {
+            risk = Some(CONTESTED_CAUSE.to_owned());
+        }
+
         if !accept_loss && let Some(cause) = risk {
             return Err(refuse(format!(
                 "{cause}. To continue regardless, add --accept-loss"
@@ -145,13 +154,16 @@ impl Host<'_> {
         memory.question.origin = Some(Origin::Original);
         Box::pin(self.survey(&mut memory)).await;
 
-        let guard = service.tiering.guard().ok_or_else(|| service.no_bucket())?;
-        let folder = guard.folder()?;
+        let folder = service.guard()?.folder()?;
         for earlier in folder.list().await?.markers {
             if earlier != id {
                 folder.delete_marker(earlier).await?;
             }
         }
+
+        // The earlier owner may have finished a backup meanwhile.
+        self.take_over(&Catalog::read(&bucket, cluster).await?)
+            .await?;
 
         Ok(api::AdoptBucketResponse {
             url: service.destination()?.options.location.to_string(),
@@ -178,11 +190,7 @@ impl Host<'_> {
         memory: &mut Memory,
         marker: Option<BucketId>,
     ) -> Result<BucketId, OperationError> {
-        let guard = self
-            .service
-            .tiering
-            .guard()
-            .ok_or_else(|| self.service.no_bucket())?;
+        let guard = self.service.guard()?;
         let id = marker.unwrap_or_else(|| BucketId(rand::random()));
         if marker.is_none() {
             guard.folder()?.put_marker(id).await?;
@@ -339,3 +347,6 @@ const UNCONFIRMED_CAUSE: &str =
 const UNKNOWN_UPLOADS_CAUSE: &str = "the original cluster has uploaded records that this copy does not have, and the \
     clean-up would delete them. They are newer than the copy, or belong to deleted topics. Give a test system a bucket \
     of its own";
+
+const CONTESTED_CAUSE: &str = "another cluster with the same id has used it, and the clean-up would delete that \
+    cluster's objects. Give a clone a bucket of its own";

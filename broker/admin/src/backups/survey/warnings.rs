@@ -8,6 +8,7 @@ use raftline_proto::ordering::CollectOrdered;
 use raftline_services::inquiry::survey::SearchOutcome;
 use raftline_services::tiering::guard::MARKER_ADVICE;
 use raftline_services::tiering::warnings::BucketWarning;
+use raftline_shard::limits::BACKUP_ALL_TOPICS_LEVEL;
 use std::collections::{BTreeMap, BTreeSet};
 
 type OptionText = fn(&BackupSettings) -> String;
@@ -118,7 +119,11 @@ pub(super) fn first_failure(answers: &Answers) -> Option<String> {
         })
 }
 
-pub(super) fn of_options(answers: &Answers, state: &BackupState) -> Vec<String> {
+pub(super) fn of_options(
+    answers: &Answers,
+    state: &BackupState,
+    feature_level: u32,
+) -> Vec<String> {
     let mut options: BTreeMap<&str, BTreeMap<&str, Vec<NodeId>>> = BTreeMap::new();
     for (node, report) in &answers.reports {
         for (name, value) in &report.options {
@@ -142,12 +147,12 @@ pub(super) fn of_options(answers: &Answers, state: &BackupState) -> Vec<String> 
         }
     }
 
-    warnings.extend(of_backup_options(answers, state));
+    warnings.extend(of_backup_options(answers, state, feature_level));
     warnings
 }
 
 /// Names the brokers whose options for backups are not the ones in force.
-fn of_backup_options(answers: &Answers, state: &BackupState) -> Vec<String> {
+fn of_backup_options(answers: &Answers, state: &BackupState, feature_level: u32) -> Vec<String> {
     let stored = state.stored;
     let options: [(&str, bool, OptionText); 3] = [
         (
@@ -167,10 +172,15 @@ fn of_backup_options(answers: &Answers, state: &BackupState) -> Vec<String> {
         ),
     ];
 
+    let defaults = BackupSettings {
+        all_topics: feature_level >= BACKUP_ALL_TOPICS_LEVEL,
+        ..BackupSettings::default()
+    };
+
     let mut warnings = Vec::new();
     for (name, is_stored, value_of) in options {
         let in_force = value_of(&state.settings());
-        let default = value_of(&BackupSettings::default());
+        let default = value_of(&defaults);
 
         let mut differing = Vec::new();
         for (node, bucket) in answers.buckets() {
@@ -247,7 +257,7 @@ mod tests {
             report.options.insert("audit".to_owned(), "on".to_owned());
         }
 
-        let warnings = of_options(&answers, &BackupState::default());
+        let warnings = of_options(&answers, &BackupState::default(), BACKUP_ALL_TOPICS_LEVEL);
         assert_eq!(warnings.len(), 1, "{warnings:?}");
         assert!(
             warnings[0].contains("enforce on brokers 1, 3; off on broker 2"),
@@ -259,14 +269,17 @@ mod tests {
     fn a_stored_setting_names_only_the_options_that_were_given() {
         let mut answers = answers(&[Some(&[1]), Some(&[2])]);
         let first = answers.reports.values_mut().next().unwrap();
-        first.bucket.as_mut().unwrap().backup_options.0.all_topics = true;
+        first.bucket.as_mut().unwrap().backup_options.0.all_topics = false;
 
         let mut state = BackupState::default();
-        state.stored.all_topics = Some(true);
-        assert_eq!(of_options(&answers, &state), [""; 0]);
-
         state.stored.all_topics = Some(false);
-        let warnings = of_options(&answers, &state);
+        assert_eq!(
+            of_options(&answers, &state, BACKUP_ALL_TOPICS_LEVEL),
+            [""; 0]
+        );
+
+        state.stored.all_topics = Some(true);
+        let warnings = of_options(&answers, &state, BACKUP_ALL_TOPICS_LEVEL);
         assert!(
             warnings[0].starts_with("--backup-all-topics of broker 1 is ignored"),
             "{warnings:?}"

@@ -1,4 +1,4 @@
-// Works out whether a change of configs lets retention or compaction delete a topic's existing records.
+// Works out whether a change of configs lets retention or compaction delete a topic's existing records, or ends its backups.
 
 import { get } from "./api";
 import { bytes, duration, plural } from "./format";
@@ -6,8 +6,14 @@ import type { TopicOffsets } from "./types";
 
 type Configs = Record<string, string | null | undefined>;
 
-/** Returns the warning that the user must confirm, or nothing if the change deletes no record. */
+/** Returns the warning that the user must confirm, or nothing if the change endangers no record. */
 export async function deletionWarning(topic: string, before: Configs, after: Configs): Promise<string | undefined> {
+  const turns = (name: string, value: string) => after[name]?.toLowerCase() === value && before[name]?.toLowerCase() !== value;
+  if (turns("raftline.backup", "false")) return "New backups will leave out all records of the topic.";
+  if (turns("raftline.backup", "auto") && before["raftline.backup"] === "true")
+    return "New backups will leave out the topic if the cluster backs up only selected topics.";
+  if (turns("remote.log.copy.disable", "true")) return "Backups will leave out the records that are not uploaded yet.";
+
   const old = limits(before);
   const wanted = limits(after);
   const rules = [];

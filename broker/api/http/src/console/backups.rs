@@ -236,7 +236,8 @@ pub(super) async fn describe(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
     let rows = shown.into_iter().map(|topic| BackupTopicRow {
         name: topic.name.clone(),
         partitions: topic.partition_count,
-        offsets: topic.left_out.is_empty().then_some(topic.offset_count),
+        offsets: (topic.left_out.is_empty() || topic.offset_count > 0)
+            .then_some(topic.offset_count),
         left_out: topic.left_out.clone(),
     });
     let rest = BackupDetails {

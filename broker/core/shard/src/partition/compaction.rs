@@ -45,6 +45,8 @@ pub(crate) struct Compaction {
     due: Monotonic,
     /// The time at which the leader checks again whether to compact, even if the log has not grown.
     again: Option<Monotonic>,
+    /// Whether a client has asked for a compaction since the leader's last check.
+    is_demanded: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -117,6 +119,14 @@ impl Compaction {
     /// Returns the offset below which the last committed order compacts.
     pub fn end_offset(&self) -> Offset {
         self.ordered.unwrap_or_default().end_offset
+    }
+
+    /// Returns the offset below which this replica has compacted, or zero while an order is outstanding.
+    pub fn completed_below(&self) -> Offset {
+        match self.outstanding() {
+            Some(_) => Offset::ZERO,
+            None => self.end_offset(),
+        }
     }
 
     /// Returns the last committed order, unless this replica has carried it out.
@@ -311,6 +321,14 @@ impl Partition {
             .min()
     }
 
+    /// Makes the leader compact its whole log now, unless it has already ordered a compaction up to `below`.
+    pub fn demand_compaction<P>(&mut self, below: Offset, context: &mut Context<'_, '_, P>) {
+        if context.leads() && self.compaction.end_offset() < below {
+            self.compaction.is_demanded = true;
+            self.survey(context);
+        }
+    }
+
     /// Asks the executor how much of the log is compacted. [`Partition::surveyed`] handles the answer.
     pub fn survey<P>(&mut self, context: &mut Context<'_, '_, P>) {
         let due = context.now().monotonic + context.config().timings.retention_interval;
@@ -323,6 +341,7 @@ impl Partition {
 
     /// Decides, on the leader, whether and how far to compact. Proposes a log entry that orders all replicas to do so.
     pub fn surveyed<P>(&mut self, facts: &CompactionFacts, context: &mut Context<'_, '_, P>) {
+        let is_demanded = core::mem::take(&mut self.compaction.is_demanded);
         let Some(status) = context.status().filter(|status| status.leads()) else {
             return;
         };
@@ -337,7 +356,7 @@ impl Partition {
             .pending()
             .any(|entry| matches!(entry.body, TailBody::Command(Command::Compact { .. })))
             || self.compaction.outstanding().is_some();
-        if under_way || tail.has_remote_records() {
+        if under_way || tail.has_remote_records() || !context.admission().may_clean_up {
             self.compaction.again = Some(soon);
             return;
         }
@@ -356,14 +375,6 @@ impl Partition {
             at: now.monotonic,
         };
 
-        let compactable =
-            self.uploads
-                .compactable(here, self.compaction.end_offset(), context.admission().disk);
-        let Some(here) = compactable else {
-            self.compaction.again = Some(soon);
-            return;
-        };
-
         // Keep tombstones during a reassignment: a replica that left may be added back with its old log.
         let held = status
             .held_by_all()
@@ -372,10 +383,14 @@ impl Partition {
             .compaction
             .horizon
             .advance(held, now.monotonic, &context.config().timings);
-        let Some((through, command)) =
-            next_compaction(self, facts, (here, held), tail.start_offset(), now)
-        else {
-            self.compaction.again = match here.index < index {
+        let Some((through, command)) = next_compaction(
+            self,
+            (facts, is_demanded),
+            (here, held),
+            (tail.start_offset(), context.admission().disk),
+            now,
+        ) else {
+            self.compaction.again = match self.uploads.delays_compaction(now.monotonic) {
                 true => Some(soon),
                 false => next_check(self, facts, here, now).map(|at| at.max(soon)),
             };
@@ -403,21 +418,22 @@ fn ignored_command<P>(context: &mut Context<'_, '_, P>) {
 /// entry that no replica can lose unnoticed.
 fn next_compaction(
     partition: &mut Partition,
-    facts: &CompactionFacts,
+    (facts, is_demanded): (&CompactionFacts, bool),
     (here, held): (Mark, Index),
-    start_offset: Offset,
+    (start_offset, disk): (Offset, crate::types::DiskSpace),
     now: Now,
 ) -> Option<(Index, Command)> {
     let Partition {
         settings,
         compaction,
+        uploads,
         ..
     } = partition;
     let last = compaction.ordered.unwrap_or_default();
     let lag = millis(settings.compaction_lag_ms_min);
     compaction.ages.note(here, Duration::ZERO, lag);
 
-    let ripe = if lag.is_zero() {
+    let ripe = if lag.is_zero() || is_demanded {
         Some(here)
     } else {
         compaction.ages.older(lag, now.monotonic, here)
@@ -433,13 +449,31 @@ fn next_compaction(
         || age_ms >= Some(settings.segment_ms);
     let dirty = fills_segment && dirty_share >= u128::from(settings.dirty_ratio_millionths) * bytes;
 
-    let overdue = settings
-        .compaction_lag_ms_max
-        .is_some_and(|max| age_ms >= Some(max));
+    let urgent_lag_ms = if is_demanded {
+        Some(0)
+    } else {
+        settings
+            .compaction_lag_ms_max
+            .filter(|max| age_ms >= Some(uploads.urgent_age_ms(*max)))
+    };
+    let overdue = urgent_lag_ms.is_some();
 
     // Without a new record above the last point, the log has gained only commands and snapshots.
     let grown = |mark: &Mark| mark.index > last.rule.through && mark.end_offset > last.end_offset;
     let forward = ripe.filter(|mark| grown(mark) && (dirty || overdue));
+
+    // Without a step forward, the command may still remove tombstones, which a running upload also delays.
+    let (index, end_offset) = forward.map_or((last.rule.through, last.end_offset), |mark| {
+        (mark.index, mark.end_offset)
+    });
+    let wanted = Mark {
+        index,
+        end_offset,
+        at: now.monotonic,
+    };
+    let forward =
+        Some(uploads.compactable(wanted, last.end_offset, urgent_lag_ms, disk)?).filter(grown);
+
     let age = millis(settings.delete_retention_ms);
     let old = compaction.points.older(age, now.monotonic, held);
     let tombstones_before = old
@@ -499,7 +533,9 @@ fn next_check(
         let due = facts.dirty_since?.get().saturating_add(age_ms);
         Some(now.monotonic + millis(due.saturating_sub(now.wall.get())))
     };
-    let overdue = settings.compaction_lag_ms_max.and_then(dirty_for);
+    let overdue = settings
+        .compaction_lag_ms_max
+        .and_then(|max| dirty_for(partition.uploads.urgent_age_ms(max)));
 
     // Records that are already old enough are waiting for the dirty ratio, not for a time.
     let fills_segment = dirty_for(settings.segment_ms).filter(|at| *at > now.monotonic);

@@ -7,7 +7,9 @@ use super::producers::SnapshotPosition;
 use crate::group::context::Context;
 use crate::group::parked_requests::Parking;
 use crate::group::tail::{Tail, TailBody};
-use crate::limits::{PARKED_TIER_REQUESTS_MAX, UPLOAD_CONFIRMATION_TIME, UPLOAD_WAIT_MAX};
+use crate::limits::{
+    PARKED_TIER_REQUESTS_MAX, UPLOAD_CONFIRMATION_TIME, UPLOAD_WAIT_MAX, URGENT_UPLOAD_WAIT_MAX,
+};
 use crate::types::{
     DiskSpace, Effect, Hold, ProduceError, Reply, RequestId, TierAction, TierRequest, TierStatus,
     Tiers,
@@ -15,6 +17,7 @@ use crate::types::{
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use alloc::sync::Arc;
+use core::time::Duration;
 use raftline_proto::command::Command;
 use raftline_proto::entry::EntryBody;
 use raftline_proto::ids::{Index, Offset};
@@ -38,6 +41,8 @@ struct UploadState {
     base_hold_until: Monotonic,
     /// The position through which the leader compacts once it is uploaded.
     awaited: Option<Mark>,
+    /// Since when a compaction that `max.compaction.lag.ms` demands has been waiting.
+    urgent_since: Option<Monotonic>,
     /// The offset below which local retention waits for the uploader to find the objects in the bucket.
     unconfirmed_below: Option<Offset>,
     /// The offset below which the uploader has found them, and the time until which that counts.
@@ -115,39 +120,66 @@ impl Uploads {
             && context.admission().disk == DiskSpace::Enough
     }
 
-    /// Returns how far the leader may compact a log that ends `here`, or `None` if it must wait. Compaction stays within
-    /// the uploaded records, so that the bucket receives every change.
+    /// Returns the age at which a compaction becomes urgent, given `max.compaction.lag.ms`. It is earlier than that
+    /// deadline by twice the wait for an upload, which leaves time for the periodic checks before and after the wait.
+    pub fn urgent_age_ms(&self, lag_max_ms: i64) -> i64 {
+        let wait = self.urgent_wait(lag_max_ms);
+        lag_max_ms - i64::try_from(2 * wait.as_millis()).unwrap_or(0)
+    }
+
+    /// Returns how far the leader may compact if it wants to compact through `wanted` now, or `None` if it must wait.
+    /// Compaction stays within the uploaded records, so that the bucket receives every change without a new base.
+    /// `urgent_lag_ms` is `max.compaction.lag.ms`, if that demands this compaction.
     pub fn compactable(
         &mut self,
-        here: Mark,
+        wanted: Mark,
         compacted_up_to: Offset,
+        urgent_lag_ms: Option<i64>,
         disk: DiskSpace,
     ) -> Option<Mark> {
+        let now = wanted.at;
+        let urgent_wait = urgent_lag_ms.map(|lag_ms| self.urgent_wait(lag_ms));
+
         // If compaction has already passed the uploads, the next upload is a base anyway.
         let uploaded = self.uploaded_up_to().filter(|end| *end >= compacted_up_to);
         let Some(state) = self.state.as_mut().filter(|_| disk == DiskSpace::Enough) else {
-            return Some(here);
+            return Some(wanted);
         };
 
-        if here.at < state.cut_hold_until.max(state.base_hold_until) {
-            return None;
-        }
-        if uploaded.is_none_or(|end| end >= here.end_offset) {
-            state.awaited = None;
-            return Some(here);
-        }
-
-        let awaited = *state.awaited.get_or_insert(here);
-        if uploaded < Some(awaited.end_offset) && here.at < awaited.at + UPLOAD_WAIT_MAX {
+        state.urgent_since = urgent_wait.and(state.urgent_since.or(Some(now)));
+        let urgent_for = state.urgent_since.map(|since| now.since(since));
+        if state.is_held(now) && urgent_for < Some(URGENT_UPLOAD_WAIT_MAX) {
             return None;
         }
 
-        state.awaited = Some(here);
-        Some(Mark {
-            at: here.at,
-            ..awaited
-        })
-        .filter(|mark| mark.end_offset >= compacted_up_to)
+        // A busy log always has newer records than its last upload, so the leader keeps waiting for the same ones.
+        state
+            .awaited
+            .take_if(|mark| mark.end_offset <= compacted_up_to);
+        let awaited = *state.awaited.get_or_insert(wanted);
+        let is_late = now >= awaited.at + UPLOAD_WAIT_MAX
+            || urgent_wait.is_some() && urgent_for >= urgent_wait;
+
+        let allowed = if uploaded.is_none_or(|end| end >= wanted.end_offset) {
+            wanted
+        } else if uploaded >= Some(awaited.end_offset) {
+            awaited
+        } else if is_late {
+            wanted
+        } else {
+            return None;
+        };
+
+        state.awaited = None;
+        state.urgent_since = None;
+        Some(allowed)
+    }
+
+    /// Returns whether [`Uploads::compactable`] has made the leader wait, or would.
+    pub fn delays_compaction(&self, now: Monotonic) -> bool {
+        self.state
+            .as_ref()
+            .is_some_and(|state| state.awaited.is_some() || state.is_held(now))
     }
 
     /// Returns how far local retention may delete now, if it wants to delete below `wanted`. The log's record of an
@@ -165,10 +197,31 @@ impl Uploads {
         Some(self.last_committed()?.manifest.offsets()?.end)
     }
 
+    /// Returns how long an urgent compaction waits for an upload. A short deadline leaves no time for that.
+    fn urgent_wait(&self, lag_max_ms: i64) -> Duration {
+        let lag_max = Duration::from_millis(u64::try_from(lag_max_ms).unwrap_or(0));
+        if self.uploaded_up_to().is_some() && lag_max >= 4 * URGENT_UPLOAD_WAIT_MAX {
+            return URGENT_UPLOAD_WAIT_MAX;
+        }
+
+        Duration::ZERO
+    }
+
+    fn is_upload_awaited(&self) -> bool {
+        let awaited = self.state.as_ref().and_then(|state| state.awaited);
+        awaited.map(|mark| mark.end_offset) > self.uploaded_up_to()
+    }
+
     fn has_cut(&self, now: Monotonic) -> bool {
         self.state
             .as_ref()
             .is_some_and(|state| now < state.cut_hold_until)
+    }
+}
+
+impl UploadState {
+    fn is_held(&self, now: Monotonic) -> bool {
+        now < self.cut_hold_until.max(self.base_hold_until)
     }
 }
 
@@ -259,6 +312,7 @@ impl Partition {
             compacted_up_to: self.compaction.end_offset(),
             tombstones_before: self.compaction.rule().tombstones_before,
             is_compacting: self.compaction.outstanding().is_some(),
+            is_upload_awaited: self.uploads.is_upload_awaited(),
             has_cut: self.uploads.has_cut(context.now().monotonic),
             unconfirmed_below: self
                 .uploads

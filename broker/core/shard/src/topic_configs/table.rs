@@ -57,7 +57,7 @@ pub(super) const MESSAGE_TIMESTAMP_TYPE: ConfigKey = key(
 pub(super) const MESSAGE_TIMESTAMP_AFTER_MAX_MS: ConfigKey = key(
     "message.timestamp.after.max.ms",
     Long,
-    Value("9223372036854775807"),
+    Value("3600000"),
     Integer {
         min: 0,
         max: i64::MAX,
@@ -119,7 +119,7 @@ pub(super) const MAX_COMPACTION_LAG_MS: ConfigKey = key(
     },
     "The maximum time that a record waits for compaction, in milliseconds since its timestamp. After this \
      time, compaction starts even if min.cleanable.dirty.ratio is not reached. Applies only to compacted \
-     topics.",
+     topics. A table's default is one hour.",
 );
 
 pub(super) const MIN_COMPACTION_LAG_MS: ConfigKey = key(
@@ -279,7 +279,7 @@ pub(super) const RAFTLINE_TABLE_QUOTA_BYTES: ConfigKey = key(
 pub(super) const RAFTLINE_TABLE_REDIS_FAILOVER: ConfigKey = key(
     "raftline.table.redis.failover",
     Text,
-    Value("error"),
+    Value("disconnect"),
     Words(&["error", "disconnect"]),
     "What a Redis client sees if the table's leader fails during a command: an error reply, or a \
      closed connection as with Redis. Other topics ignore it.",
@@ -402,8 +402,8 @@ pub(super) const RAFTLINE_BACKUP: ConfigKey = key(
     Text,
     Value("auto"),
     Words(&["auto", "true", "false"]),
-    "Whether the topic is uploaded to the bucket for backups. auto includes tiered topics, tables, the logs \
-     of state machines and internal topics, or every topic if the brokers have --backup-all-topics.",
+    "Whether backups include the topic's records. auto includes them, unless the cluster backs up only selected \
+     topics.",
 );
 
 pub(super) const REMOTE_COPY_LAG_BYTES: ConfigKey = key(

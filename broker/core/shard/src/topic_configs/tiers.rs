@@ -23,7 +23,7 @@ type Configs = BTreeMap<String, String>;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TopicUploads {
     pub mode: UploadMode,
-    /// The reason why new records are neither uploaded nor backed up. `None` exactly if the mode is `On`.
+    /// The reason why new records are not backed up. A tiered topic that opts out is still uploaded.
     pub exclusion: Option<Exclusion>,
     /// The time after which waiting records start an upload. `None` means the broker's default.
     pub lag: Option<Duration>,
@@ -43,14 +43,23 @@ pub enum UploadMode {
     Discard,
 }
 
-/// The reason why a topic is not uploaded.
+/// The reason why backups lack a topic's new records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Exclusion {
     NotSelected,
     OptedOut,
+    /// Backups keep the records that are already uploaded.
     CopyDisabled,
     /// A restore empties `__transaction_state`, so backups lose nothing without it.
     TransactionState,
+}
+
+impl TopicUploads {
+    /// Returns whether backups have the topic's records, or at least the uploaded ones.
+    #[must_use]
+    pub const fn is_backed_up(&self) -> bool {
+        matches!(self.exclusion, None | Some(Exclusion::CopyDisabled))
+    }
 }
 
 impl fmt::Display for Exclusion {
@@ -71,21 +80,22 @@ impl fmt::Display for Exclusion {
 pub fn topic_uploads(name: &str, configs: &Configs, backup_all_topics: bool) -> TopicUploads {
     let is_default_choice = backup_all_topics
         || RESTORED_INTERNAL_TOPICS.contains(&name)
+        || is_tiered(configs)
         || is_table(configs)
         || machine_of(configs).is_some();
+    let is_paused = is_tiered(configs) && is_set(&REMOTE_LOG_COPY_DISABLE, configs);
 
     let exclusion = match flag(&RAFTLINE_BACKUP, configs) {
         _ if name == "__transaction_state" => Some(Exclusion::TransactionState),
-        _ if is_tiered(configs) => {
-            is_set(&REMOTE_LOG_COPY_DISABLE, configs).then_some(Exclusion::CopyDisabled)
-        }
-        Some(true) => None,
         Some(false) => Some(Exclusion::OptedOut),
+        _ if is_paused => Some(Exclusion::CopyDisabled),
+        Some(true) => None,
         None => (!is_default_choice).then_some(Exclusion::NotSelected),
     };
     let mode = match exclusion {
         None => UploadMode::On,
-        Some(Exclusion::CopyDisabled) => UploadMode::Paused,
+        Some(Exclusion::OptedOut | Exclusion::CopyDisabled) if is_paused => UploadMode::Paused,
+        Some(Exclusion::OptedOut) if is_tiered(configs) => UploadMode::On,
         Some(_) if is_set(&REMOTE_LOG_DELETE_ON_DISABLE, configs) => UploadMode::Discard,
         Some(_) => UploadMode::Off,
     };
@@ -140,15 +150,6 @@ pub(super) fn discards_remote(configs: &Configs) -> bool {
 
 /// Checks a topic's own configs against each other and against those that it inherits.
 pub(crate) fn check_topic(topic: &TopicImage) -> Result<(), ControllerError> {
-    let configs = &topic.configs;
-    if is_tiered(configs) && flag(&RAFTLINE_BACKUP, configs) == Some(false) {
-        return refuse(
-            &RAFTLINE_BACKUP,
-            configs,
-            "backups always include a topic with remote.storage.enable=true".into(),
-        );
-    }
-
     for dimension in [TIME, SIZE] {
         dimension.check(topic)?;
     }

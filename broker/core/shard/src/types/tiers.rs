@@ -64,6 +64,8 @@ pub struct TierStatus {
     pub tombstones_before: Offset,
     /// Whether this replica has yet to finish the last compaction.
     pub is_compacting: bool,
+    /// Whether a compaction waits for records that are not uploaded yet.
+    pub is_upload_awaited: bool,
     /// Whether [`Hold::Cut`] is in force.
     pub has_cut: bool,
     /// The offset below which local retention waits for [`TierAction::ConfirmUploads`].

@@ -241,6 +241,12 @@ impl Catalog {
             .unwrap_or_default()
     }
 
+    /// Returns whether several descriptions have this id. A cluster and its clone can issue the same one.
+    #[must_use]
+    pub fn has_duplicates(&self, id: BackupId) -> bool {
+        self.descriptions().filter(|backup| backup.id == id).count() > 1
+    }
+
     /// Returns when the last finished clean-up began.
     #[must_use]
     pub fn cleaned_at(&self) -> Option<Timestamp> {

@@ -5,6 +5,7 @@
 //! schema and producer id that a record uses. Cuts are committed offsets, which any later leader can upload.
 
 mod obstacles;
+mod paused_topics;
 mod storing;
 #[cfg(test)]
 mod tests;
@@ -13,12 +14,12 @@ use super::{Backup, BackupId, PartitionBackup, TopicBackup, catalog};
 use crate::bucket::{Bucket, BucketError};
 use crate::folder::Folder;
 use crate::limits::{BACKUP_POLL_PAUSE, CAUSES_MAX, CUT_ATTEMPTS, CUT_RETRY_PAUSE, OBSTACLE_WAIT};
-use raftline_proto::ids::{ClusterId, GroupId, PartitionIndex};
+use raftline_proto::ids::{ClusterId, GroupId, Offset, PartitionIndex, TopicId};
 use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::time::Now;
 use raftline_shard::controller::internal_topics::{GROUPS, SHARES, TRANSACTIONS};
 use raftline_shard::image::{MetadataImage, TopicImage};
-use raftline_shard::topic_configs::tiers::{Exclusion, topic_uploads};
+use raftline_shard::topic_configs::tiers::{Exclusion, TopicUploads, topic_uploads};
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,6 +36,9 @@ pub trait BackupHost: Sync {
         step: Step,
         parts: Parts,
     ) -> impl Future<Output = BTreeMap<GroupId, Answer>> + Send;
+
+    /// Asks a partition's leader for the offset after its last uploaded record.
+    fn uploaded_up_to(&self, group: GroupId) -> impl Future<Output = Option<Offset>> + Send;
 
     /// Returns whether the partition has a leader that is up.
     fn has_leader(&self, group: GroupId) -> bool;
@@ -91,7 +95,7 @@ pub struct BackupOrder<'a> {
     /// Whether to share unchanged manifests and metadata with `previous`.
     pub reuses_objects: bool,
     pub backup_all_topics: bool,
-    /// The time without progress after which a topic that `previous` lacks is left out.
+    /// The time without progress after which a topic is left out during its first upload.
     pub join_wait: Duration,
 }
 
@@ -119,6 +123,8 @@ struct Attempt<'a, H> {
     held: Parts,
     /// The partitions without a usable cut, with the reasons.
     faults: HashMap<GroupId, String>,
+    /// The number of offsets that each topic with paused uploads lacks, if it lacks any.
+    missing_offsets: HashMap<TopicId, u64>,
 }
 
 /// Stores everything but the description, which the caller passes to [`catalog::store`].
@@ -155,6 +161,7 @@ pub async fn take<H: BackupHost>(
             parts: Parts::new(),
             held: Parts::new(),
             faults: HashMap::new(),
+            missing_offsets: HashMap::new(),
         };
         let outcome = attempt.run().await;
         host.ask(attempt.number, Step::Release, attempt.held).await;
@@ -184,12 +191,12 @@ pub async fn take<H: BackupHost>(
 }
 
 impl BackupOrder<'_> {
-    fn exclusion(&self, topic: &TopicImage) -> Option<Exclusion> {
-        topic_uploads(&topic.name, &topic.configs, self.backup_all_topics).exclusion
+    fn selection(&self, topic: &TopicImage) -> TopicUploads {
+        topic_uploads(&topic.name, &topic.configs, self.backup_all_topics)
     }
 
     fn uploads(&self, topic: &TopicImage) -> bool {
-        self.exclusion(topic).is_none()
+        self.selection(topic).is_backed_up()
     }
 
     fn previous_part(&self, topic: &TopicImage, index: u32) -> Option<&PartitionBackup> {
@@ -221,6 +228,7 @@ impl<H: BackupHost> Attempt<'_, H> {
         let existing = parts_of(&image, |_| true);
         self.faults.retain(|group, _| existing.contains_key(group));
 
+        self.limit_paused_topics(&image).await;
         let unfinished = self.store(&image).await?;
         let last = confirmed(self.host).await?;
         self.check_recoveries(&first, &last);
@@ -321,9 +329,11 @@ impl<H: BackupHost> Attempt<'_, H> {
             .partitions
             .iter()
             .any(|partition| unfinished.contains_key(&partition.group));
-        let left_out = match self.order.exclusion(topic) {
+        let left_out = match self.order.selection(topic).exclusion {
+            None | Some(Exclusion::CopyDisabled) => {
+                is_behind.then(|| "the topic's first upload has not finished".to_owned())
+            }
             Some(exclusion) => Some(exclusion.to_string()),
-            None => is_behind.then(|| "the topic's first upload has not finished".to_owned()),
         };
 
         let mut partitions = Vec::new();
@@ -355,12 +365,15 @@ impl<H: BackupHost> Attempt<'_, H> {
             });
         }
 
-        let name = topic.name.clone();
+        let missing_end = self.missing_offsets.get(&topic.id).map(|count| {
+            let cause = Exclusion::CopyDisabled;
+            format!("the last {count} offsets are missing, because {cause}")
+        });
         self.backup.topics.insert(
             topic.id,
             TopicBackup {
-                name,
-                left_out,
+                name: topic.name.clone(),
+                left_out: left_out.or(missing_end),
                 partitions,
             },
         );

@@ -24,6 +24,7 @@ use raftline_proto::limits::VOTERS_MAX;
 use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::time::Timestamp;
 use raftline_shard::image::MetadataImage;
+use raftline_shard::limits::BACKUP_ALL_TOPICS_LEVEL;
 use report::{Repairs, Report};
 use source::Source;
 use std::collections::{BTreeMap, BTreeSet};
@@ -112,15 +113,19 @@ pub(super) async fn run(
 /// Names the flags with which the new cluster keeps taking the backups that the old one took.
 fn backup_advice(old: &MetadataImage) -> String {
     if old.backups.options.is_empty() {
-        return "Add the old brokers' backup flags, such as --backup-all-topics".to_owned();
+        return "Add the old brokers' backup flags, such as --backup-retention-ms".to_owned();
     }
 
     let settings = old.backups.settings();
     let stored = old.backups.stored;
     let mut flags = Vec::new();
 
-    if settings.all_topics && stored.all_topics.is_none() {
-        flags.push("--backup-all-topics".to_owned());
+    // At a lower level, brokers without the option also selected only some topics.
+    if !settings.all_topics
+        && stored.all_topics.is_none()
+        && old.feature_level >= BACKUP_ALL_TOPICS_LEVEL
+    {
+        flags.push("--backup-all-topics=false".to_owned());
     }
     if stored.interval.is_none() {
         flags.push(format!(

@@ -53,7 +53,7 @@ export function Backups() {
 
 export function Backup({ name }: PageProps) {
   const restore = (it: BackupTopicRow) =>
-    !it.left_out &&
+    it.offsets != null &&
     !it.name.startsWith("__") && (
       <Opener label="Restore" of={it.name} dialog={(close) => <RestoreDialog backup={name} topic={it.name} close={close} />} />
     );
@@ -126,7 +126,10 @@ function BackupDialog({ close }: Closable) {
 
   return (
     <Dialog title="Back up now?" confirm="Back up" submit={submit} close={close}>
-      <p>The backup has every record acknowledged so far. Once started, it finishes even if you close this dialog.</p>
+      <p>
+        The backup has every record acknowledged so far, except in the topics that it lists as left out. Once started, it finishes
+        even if you close this dialog.
+      </p>
     </Dialog>
   );
 }
@@ -161,8 +164,9 @@ function Omissions({ left_out }: BackupRow) {
   );
 }
 
-function Inclusion({ name, left_out }: BackupTopicRow) {
+function Inclusion({ name, offsets, left_out }: BackupTopicRow) {
   if (!left_out) return <Badge kind="good">included</Badge>;
+  if (offsets != null) return <Badge kind="warn">in part</Badge>;
   return name === "__transaction_state" ? <Badge>not needed</Badge> : <Badge kind="warn">left out</Badge>;
 }
 

@@ -86,7 +86,7 @@ function Progress({ link }: { link: LinkRow }) {
 
   useEffect(() => {
     const time = Date.now();
-    // The lag omits unreported partitions, so it cannot be compared while there are any.
+    // The lag cannot be compared while that of any partition is unknown.
     const isComparable = state === "active" && !unknown;
     setSamples((old) => (isComparable ? [...old.filter((it) => it.time > time - 60_000), { time, lag }] : []));
   }, [link]);
@@ -102,16 +102,17 @@ function Progress({ link }: { link: LinkRow }) {
   if (stopped) return verdict("bad", `${plural(stopped, "partition")} stopped.`, "The list gives the cause and the next step.");
   if (state === "paused") return verdict("warn", "Paused.", "Nothing is copied until the link is resumed.");
   if (retrying) return verdict("warn", `${plural(retrying, "partition")} retrying.`, "The list gives the cause.");
-  if (unknown || !link.partitions) return null;
+  const isRecent = lag_ms != null && lag_ms < RECENT_MS;
+  if (!link.partitions || (unknown && (isRecent || lag_ms == null))) return null;
 
   const limit = rate ? ` The link is limited to ${bytes(rate)}/s.` : "";
-  if (lag_ms != null && lag_ms < RECENT_MS)
+  if (isRecent)
     return lag
       ? verdict("good", "Keeping up.", behind)
       : verdict("good", "Caught up.", "The copy has all of the source's records.");
 
   // A link that waits for its rate limit does not see the source's new records.
-  if (!lag) {
+  if (!lag || unknown) {
     const last = lag_ms == null ? "" : ` The copy was last complete ${duration(lag_ms)} ago.`;
     return verdict("warn", "Behind.", `The link has not seen the source's end recently, so its lag is unknown.${last}${limit}`);
   }
@@ -138,7 +139,6 @@ function Condition({ link }: { link: LinkRow }) {
       <State state={link.state} /> {link.stopped > 0 && <Badge kind="bad">{count(link.stopped)} stopped</Badge>}{" "}
       {(link.lag_ms ?? 0) > LAGGING_MS && <Badge kind="warn">lagging</Badge>}{" "}
       {link.retrying > 0 && <Badge kind="warn">{count(link.retrying)} retrying</Badge>}{" "}
-      {link.unknown > 0 && <Badge kind="warn">{count(link.unknown)} unreported</Badge>}{" "}
       {link.problems > 0 && <Badge kind="warn">{plural(link.problems, "problem")}</Badge>}
     </>
   );
@@ -146,8 +146,12 @@ function Condition({ link }: { link: LinkRow }) {
 
 const State = ({ state }: { state: string }) => <Badge kind={BADGES[state]}>{state}</Badge>;
 
-/** The lag counts up to the source's end as it was last seen. Zero means nothing if that was long ago. */
-const lagOf = ({ lag, lag_ms }: LinkRow | LinkedPartition) => (lag === 0 && (lag_ms ?? 0) >= RECENT_MS ? "unknown" : count(lag));
+/** The lag counts up to the source's end as it was last seen, so it is only a lower bound while that end is unknown. */
+function lagOf(row: LinkRow | LinkedPartition) {
+  if (row.lag == null) return "unknown";
+  if ("unknown" in row && row.unknown) return row.lag ? `at least ${count(row.lag)}` : "unknown";
+  return count(row.lag);
+}
 
 const RECENT_MS = 10_000;
 /** The same limit as in the health check. */

@@ -24,12 +24,13 @@ fn topic(line: &str) -> TopicImage {
 }
 
 #[test]
-fn state_is_uploaded_by_default_and_other_topics_on_request() {
+fn state_is_uploaded_even_without_all_topics() {
     use UploadMode::{Discard, Off, On, Paused};
 
     for (name, line, expected) in [
         ("t", "", [Off, On]),
         ("t", "tiered", [On, On]),
+        ("t", "tiered raftline.backup=false", [On, On]),
         ("t", "raftline.backup=true", [On, On]),
         ("t", "raftline.table=etcd", [On, On]),
         ("t", "raftline.machine=m", [On, On]),
@@ -85,7 +86,7 @@ fn contradictions_are_rejected() {
             false,
         ),
         ("tiered local.retention.ms=5 raftline.machine=m", false),
-        ("tiered raftline.backup=false", false),
+        ("tiered raftline.backup=false", true),
     ] {
         assert_eq!(check_topic(&topic(line)).is_ok(), is_valid, "{line}");
     }

@@ -14,7 +14,7 @@ impl<H: BackupHost> Attempt<'_, H> {
     /// Stores the cuts. Returns the unfinished partitions, whose topics the backup leaves out.
     pub(super) async fn store(&mut self, image: &MetadataImage) -> Result<Parts, Interruption> {
         let joining = parts_of(image, |topic| {
-            self.is_joining(topic) && !is_internal(&topic.name)
+            self.may_have_backlog(topic) && !is_internal(&topic.name)
         });
         let machines = parts_of(image, |topic| {
             is_table(&topic.configs) || machine_of(&topic.configs).is_some()
@@ -89,7 +89,16 @@ impl<H: BackupHost> Attempt<'_, H> {
             .order
             .previous
             .and_then(|previous| previous.topics.get(&topic.id));
-        before.is_none_or(|before| before.left_out.is_some())
+        before.is_none_or(|before| !before.is_restorable())
+    }
+
+    /// Returns whether the topic's first upload may take far longer than the interval between backups. A topic that is
+    /// newer than the previous backup has no more to upload than any other.
+    fn may_have_backlog(&self, topic: &TopicImage) -> bool {
+        let previous = self.order.previous;
+        let is_new = previous.is_some_and(|previous| !previous.topics.contains_key(&topic.id));
+
+        self.is_joining(topic) && !is_new
     }
 
     fn parts_to_store(&self, image: &MetadataImage) -> Parts {

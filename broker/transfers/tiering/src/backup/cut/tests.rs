@@ -43,6 +43,10 @@ impl BackupHost for Cluster {
         answers
     }
 
+    async fn uploaded_up_to(&self, _: GroupId) -> Option<Offset> {
+        Some(Offset::ZERO)
+    }
+
     fn has_leader(&self, group: GroupId) -> bool {
         self.leaderless != Some(group)
     }

@@ -84,9 +84,14 @@ impl Report<'_> {
         for topic in self.excluded {
             lines.push(format!("{topic} is EMPTY, because of --exclude"));
         }
-        for (topic, reason) in self.left_out() {
+        for (topic, reason, has_records) in self.left_out() {
+            let outcome = if has_records {
+                "INCOMPLETE"
+            } else {
+                "EMPTY, because the backup left it out"
+            };
             lines.push(format!(
-                "{topic} is EMPTY, because the backup left it out: {}",
+                "{topic} is {outcome}: {}",
                 output::printable(reason)
             ));
         }
@@ -124,7 +129,7 @@ impl Report<'_> {
         let left_out: Value = self
             .left_out()
             .into_iter()
-            .map(|(topic, reason)| json!({ "topic": topic, "reason": reason }))
+            .map(|(topic, reason, _)| json!({ "topic": topic, "reason": reason }))
             .collect();
         let missing: Option<Value> =
             repairs.map(|repairs| repairs.missing.iter().map(MissingSlots::document).collect());
@@ -224,8 +229,8 @@ impl Report<'_> {
         lines
     }
 
-    /// Returns the topics whose records are lost, each with the reason, by name.
-    fn left_out(&self) -> Vec<(&str, &str)> {
+    /// Returns the topics whose records are lost, by name. Each has the reason, and whether some records are restored.
+    fn left_out(&self) -> Vec<(&str, &str, bool)> {
         let topics = self
             .choice
             .backup
@@ -233,7 +238,13 @@ impl Report<'_> {
             .values()
             .filter(|topic| topic.name != TRANSACTIONS.name);
         let mut left_out: Vec<_> = topics
-            .filter_map(|topic| Some((topic.name.as_str(), topic.left_out.as_deref()?)))
+            .filter_map(|topic| {
+                Some((
+                    topic.name.as_str(),
+                    topic.left_out.as_deref()?,
+                    topic.is_restorable(),
+                ))
+            })
             .collect();
 
         left_out.order();
