@@ -191,6 +191,56 @@ fn a_topic_is_deleted_only_with_a_backup_or_after_it_opts_out() {
 }
 
 #[test]
+fn a_topic_can_be_deleted_on_a_full_disk() {
+    let bucket = Bucket::new();
+    let mut broker = Broker::start_with(&bucket.flags());
+    broker.line("topic create orders -p 1");
+    broker.line("topic create events -p 1 -c remote.storage.enable=true -c remote.copy.lag.ms=1h");
+    broker.line("backup create");
+    for topic in ["orders", "events"] {
+        broker.append(topic, topic);
+    }
+
+    broker.kill();
+    let outage = outage(&bucket);
+    broker.start_no_wait(&[&bucket.flags()[..], &["--disk-reserve", "1024TiB"]].concat());
+    broker.until_problem("disk_full");
+
+    assert!(
+        broker
+            .refused(&words("topic delete events"), b"")
+            .contains("raftline.backup=false")
+    );
+    broker.line("topic alter events -c raftline.backup=false");
+    broker.line("topic delete events");
+
+    drop(outage);
+    broker.line("topic delete orders");
+    assert!(bucket.object_with("orders").exists());
+}
+
+#[test]
+fn brokers_that_have_lost_their_bucket_option_delete_no_topic() {
+    let bucket = Bucket::new();
+    let mut cluster = ThreeBrokers::start_all_with(1, &bucket.flags());
+    cluster.until_ok(&["backup", "create"]);
+    cluster.write("t", "1\n");
+
+    for node in 1..=3 {
+        cluster.kill(node);
+    }
+    for node in 1..=3 {
+        cluster.start_one(node, &[]);
+    }
+    eventually_contains("started without --bucket", || {
+        cluster.text(&["cluster", "health"])
+    });
+
+    eventually_contains("has no bucket", || cluster.text(&words("topic delete t")));
+    assert_eq!(cluster.numbers(), [1]);
+}
+
+#[test]
 fn the_topics_of_one_deletion_share_a_backup() {
     let bucket = Bucket::new();
     let broker = Broker::start_with(&bucket.flags());

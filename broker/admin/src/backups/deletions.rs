@@ -41,7 +41,9 @@ impl Backups {
         name: &str,
         deadline: Option<Monotonic>,
     ) -> Result<(), Refused> {
-        let has_bucket = !self.tiering.backup_state().options.is_empty();
+        // A cluster keeps its bucket while its brokers run without the option by mistake.
+        let state = self.tiering.backup_state();
+        let has_bucket = state.bucket.is_some() || !state.options.is_empty();
         if !has_bucket || self.view.image().feature_level < TIERING_LEVEL || is_internal(name) {
             return Ok(());
         }

@@ -127,7 +127,8 @@ impl Broker {
         let report = broker.line_exiting(&line, status);
 
         std::fs::rename(to.join("node-1"), broker.data().join("data")).unwrap();
-        broker.start_again(&bucket.flags());
+        let name = ["--cluster", report["cluster_name"].as_str().unwrap()];
+        broker.start_again(&[&bucket.flags()[..], &name].concat());
         (broker, report)
     }
 }
