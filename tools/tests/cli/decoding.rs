@@ -297,3 +297,29 @@ fn a_csv_cell_that_may_be_a_list_stops_the_file() {
         "{\"id\":1,\"rooms\":\"101,102\"}\n{\"id\":2,\"rooms\":\"7,8\"}\n"
     );
 }
+
+#[test]
+fn a_csv_file_with_a_doubtful_header_or_encoding_needs_a_flag() {
+    let broker = Broker::start();
+    run(&broker, "topic create t -p 1", "");
+
+    for (file, flag) in [
+        (&b"ann,7\nbob,8\n"[..], "--columns=name,age"),
+        (b"name,2026\ncy,9\n", "--header-line=1"),
+        (b"city\n\xa3\xf3d\x9f\n", "--encoding=windows-1250"),
+    ] {
+        broker.failure(&["produce", "t", "--csv"], file, "invalid_input");
+        broker.ok(&["produce", "t", "--csv", flag], file);
+    }
+
+    let [stored, _] = run(&broker, "consume t --until-end", "");
+    assert_eq!(
+        Vec::from_iter(stored.lines()),
+        [
+            r#"{"name":"ann","age":7}"#,
+            r#"{"name":"bob","age":8}"#,
+            r#"{"name":"cy","2026":9}"#,
+            r#"{"city":"Łódź"}"#
+        ]
+    );
+}

@@ -5,7 +5,7 @@ use super::names::NameIndex;
 use crate::support::output::note;
 use anyhow::{Context as _, bail, ensure};
 use csv::{ReaderBuilder, StringRecord};
-use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE, WINDOWS_1252};
+use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE};
 use raftline_security::text::{TextError, WideEncoding};
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -119,7 +119,7 @@ impl Header {
                 !rows.is_empty(),
                 "the input is empty: expected a line of column names"
             );
-            return Self::of_row(&rows.remove(0));
+            return Self::of_row(&rows.remove(0), args);
         }
 
         if args.header_line.is_some() && !rows.is_empty() {
@@ -128,7 +128,7 @@ impl Header {
         Self::of_flag(&args.columns)
     }
 
-    fn of_row(row: &Row) -> anyhow::Result<Self> {
+    fn of_row(row: &Row, args: &CsvArgs) -> anyhow::Result<Self> {
         let line = row.line;
         let mut names: Vec<String> = row
             .cells
@@ -144,11 +144,15 @@ impl Header {
                 "line {line} names the column `{name}` twice: rename one, or set --header-line or --columns"
             );
         }
-        if let Some(name) = names.iter().find(|name| name.parse::<f64>().is_ok()) {
-            note(&format!(
-                "warning: line {line} is read as the column names, although `{name}` looks like data. If the file \
-                 has no header, add --columns"
-            ));
+
+        let is_number = |name: &&String| name.parse().is_ok_and(f64::is_finite);
+        if args.header_line.is_none()
+            && let Some(name) = names.iter().find(is_number)
+        {
+            bail!(
+                "line {line} can be the column names or a record, because `{name}` looks like data. For column names, \
+                 add --header-line {line}. For a record, add --columns"
+            );
         }
 
         Ok(Self {
@@ -229,12 +233,6 @@ fn decode<'a>(bytes: &'a [u8], chosen: Option<&'static Encoding>) -> anyhow::Res
         (Some(encoding), _) => encoding,
         (None, Some(WideEncoding::Utf16Le)) => UTF_16LE,
         (None, Some(WideEncoding::Utf16Be)) => UTF_16BE,
-        (None, None) if is_western(bytes) => {
-            note(
-                "warning: the input is not UTF-8, and is read as windows-1252. To choose the encoding, add --encoding",
-            );
-            WINDOWS_1252
-        }
         (None, None) => UTF_8,
     };
 
@@ -243,18 +241,11 @@ fn decode<'a>(bytes: &'a [u8], chosen: Option<&'static Encoding>) -> anyhow::Res
         let before = text.split('\u{fffd}').next().unwrap_or_default();
         let line = before.replace("\r\n", "\n").split(['\r', '\n']).count();
         bail!(
-            "line {line} is not valid {}: save the file as UTF-8, or set --encoding",
+            "line {line} is not valid {}: save the file as UTF-8, or set --encoding, such as windows-1252",
             used.name()
         );
     }
     Ok(text)
-}
-
-/// Returns true for ASCII with occasional accents that are not UTF-8. Other scripts have long runs of high bytes.
-fn is_western(bytes: &[u8]) -> bool {
-    !bytes.is_ascii()
-        && bytes.utf8_chunks().all(|chunk| chunk.valid().is_ascii())
-        && bytes.split(u8::is_ascii).all(|run| run.len() < 4)
 }
 
 /// Returns the most frequent separator outside quotes, in the first line that has any. A tie goes to the one that is

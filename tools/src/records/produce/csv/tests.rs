@@ -35,7 +35,6 @@ fn every_saved_form_gives_the_same_record() {
     let mut files = texts.map(String::into_bytes).to_vec();
     files.push(marked.encode_utf16().flat_map(u16::to_le_bytes).collect());
     files.push(marked.encode_utf16().flat_map(u16::to_be_bytes).collect());
-    files.push(encoding_rs::WINDOWS_1252.encode(plain).0.into_owned());
 
     for file in files {
         assert_eq!(
