@@ -28,12 +28,12 @@ async fn a_lease_is_renewed_until_it_is_revoked_or_dropped() {
         "--table=kv",
         "--ttl=5",
         "--",
-        "sh",
-        "-c",
-        "kill -9 $PPID",
+        "sleep",
+        "60",
     ]);
 
     next_put(&mut queue).await;
+    holder.kill().unwrap();
     assert!(matches!(
         in_time(queue.next()).await,
         Ok(WatchEvent::Delete { .. })
