@@ -4,6 +4,8 @@ use crate::common::Broker;
 use raftline_client::{RedisReply, RedisTable};
 use serde_json::Value;
 use std::fs;
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::TcpListener;
 
 fn words(line: &str) -> Vec<&str> {
     line.split(' ').collect()
@@ -159,4 +161,53 @@ fn numbered_databases_are_copied_and_kept_apart() {
 
     run(&broker, "table create sharded --sharded");
     broker.failure(&["table", "import", "sharded", &file], b"", "wrong_type");
+}
+
+/// Starts a Redis source whose `INFO` has this line for database 0, and whose scans find no keys. Returns its address.
+fn source_with(keyspace: &str) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    let info = format!("redis_version:7.4.0\r\n# Keyspace\r\ndb0:{keyspace}\r\n");
+
+    std::thread::spawn(move || {
+        for socket in listener.incoming() {
+            let mut socket = &socket.unwrap();
+            for line in BufReader::new(socket).lines().map_while(Result::ok) {
+                let reply = match line.as_str() {
+                    "INFO" => format!("${}\r\n{info}\r\n", info.len()),
+                    "SELECT" => "+OK\r\n".to_owned(),
+                    "SCAN" => "*2\r\n$1\r\n0\r\n*0\r\n".to_owned(),
+                    _ => continue,
+                };
+                socket.write_all(reply.as_bytes()).unwrap();
+            }
+        }
+    });
+    address
+}
+
+#[test]
+fn expiring_hash_fields_stop_an_import_before_any_change() {
+    let broker = Broker::start();
+    run(&broker, "table create cache --redis");
+    run(&broker, "table put cache kept value");
+    let import = |keyspace| {
+        format!(
+            "table import cache --replace --from-redis {}",
+            source_with(keyspace)
+        )
+    };
+
+    // Redis and Valkey name the counter differently.
+    for keyspace in ["keys=1,subexpiry=1", "keys=1,keys_with_volatile_items=1"] {
+        let message = broker.failure(&words(&import(keyspace)), b"", "invalid_input");
+        assert!(message.contains("HPERSIST"), "{message}");
+        assert!(
+            broker
+                .text(&words("table get cache kept"), b"")
+                .contains("value")
+        );
+    }
+
+    run(&broker, &import("keys=0,subexpiry=0"));
 }

@@ -6,7 +6,7 @@ use super::redis_connection::{Connection, MALFORMED, resharded};
 use super::redis_values::{self, array, integer, strings, text};
 use super::source_login::SourceLogin;
 use crate::support::failure::{Code, fail, require};
-use crate::support::output::{self, printable};
+use crate::support::output::printable;
 use crate::tables::table::selection::key_text;
 use anyhow::{Context as _, bail, ensure};
 use raftline_client::RedisReply;
@@ -227,11 +227,12 @@ fn databases(info: &BTreeMap<String, String>) -> anyhow::Result<Vec<u8>> {
         numbers.push(u8::try_from(number)?);
 
         for (counter, count) in counters.split(',').filter_map(|pair| pair.split_once('=')) {
-            if matches!(counter, "subexpiry" | "keys_with_volatile_items") && count != "0" {
-                output::note(&format!(
-                    "warning: database {number} has expiring hash fields. Their copies will not expire"
-                ));
-            }
+            require!(
+                !matches!(counter, "subexpiry" | "keys_with_volatile_items") || count == "0",
+                Code::InvalidInput,
+                "database {number} has hash fields that expire, which tables lack. Delete those hashes, or \
+                 remove their fields' expiries with HPERSIST"
+            );
         }
     }
 
