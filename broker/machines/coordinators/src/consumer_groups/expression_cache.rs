@@ -107,7 +107,7 @@ impl ExpressionCache {
         }
 
         if let Some(kept) = self.entries.get_mut(text) {
-            let matched = Arc::new(search(&kept.expression, topics));
+            let matched = Arc::new(search(&kept.expression, topics, None));
             let bytes = names_bytes(&matched);
             if self.bytes + bytes <= EXPRESSIONS_BYTES_MAX {
                 kept.matched = Some(matched.clone());
@@ -125,7 +125,7 @@ impl ExpressionCache {
             return self.matched(text, topics);
         }
 
-        Arc::new(search(&expression, topics))
+        Arc::new(search(&expression, topics, None))
     }
 
     /// Returns the matching topics that `filter` allows.
@@ -139,13 +139,15 @@ impl ExpressionCache {
         }
 
         let matched = self.matched(text, topics);
-        let names: Arc<TopicNames> = Arc::new(
-            matched
-                .iter()
-                .filter(|name| (filter.allows)(name))
-                .cloned()
-                .collect_set(),
-        );
+        let names = if matched.len() < MATCHED_TOPICS_MAX {
+            let allowed = matched.iter().filter(|name| (filter.allows)(name));
+            allowed.cloned().collect_set()
+        } else {
+            // Topics that the client may not see must not displace its own.
+            let search = |expression| search(&expression, topics, Some(filter));
+            Expression::compile(text).map(search).unwrap_or_default()
+        };
+        let names = Arc::new(names);
 
         if let Some(kept) = self.entries.get_mut(text) {
             if kept.filtered.len() == CACHED_FILTERS_MAX {
@@ -203,7 +205,46 @@ impl Catalog<'_> {
         self.expressions.matched(text, self.topics)
     }
 
-    /// Returns the topics from [`Self::matched`] that `filter` allows.
+    /// Checks that a member with this expression and these permissions would be given every topic that it matches.
+    ///
+    /// # Errors
+    /// Fails if it matches more than [`MATCHED_TOPICS_MAX`].
+    pub fn check_matches(
+        &mut self,
+        text: &str,
+        filter: Option<&TopicFilter>,
+    ) -> Result<(), GroupError> {
+        if self.topics.len() <= MATCHED_TOPICS_MAX {
+            return Ok(());
+        }
+
+        let kept = match filter {
+            Some(filter) => self.filtered(text, filter),
+            None => self.matched(text),
+        };
+        if kept.len() < MATCHED_TOPICS_MAX {
+            return Ok(());
+        }
+
+        let has_more = |expression| {
+            matching(&expression, self.topics, filter)
+                .nth(MATCHED_TOPICS_MAX)
+                .is_some()
+        };
+        if !Expression::compile(text).is_ok_and(has_more) {
+            return Ok(());
+        }
+
+        Err(GroupError::InvalidRegularExpression {
+            reason: format!(
+                "the regular expression `{}` matches more than {MATCHED_TOPICS_MAX} topics. Divide them among \
+                 several consumers with narrower patterns",
+                truncated(text)
+            ),
+        })
+    }
+
+    /// Returns the matching topics that `filter` allows, limited in the same way as [`Self::matched`].
     pub fn filtered(&mut self, text: &str, filter: &TopicFilter) -> Arc<TopicNames> {
         self.expressions.filtered(text, self.topics, filter)
     }
@@ -219,13 +260,21 @@ pub(super) fn matched_topics(matches: &Matches) -> impl Iterator<Item = &String>
     distinct.into_values().flat_map(|names| names.iter())
 }
 
-fn search(expression: &Expression, topics: &Topics) -> TopicNames {
-    topics
-        .keys()
-        .filter(|name| expression.matches(name))
+fn search(expression: &Expression, topics: &Topics, filter: Option<&TopicFilter>) -> TopicNames {
+    matching(expression, topics, filter)
         .take(MATCHED_TOPICS_MAX)
         .cloned()
         .collect_set()
+}
+
+fn matching<'a>(
+    expression: &'a Expression,
+    topics: &'a Topics,
+    filter: Option<&'a TopicFilter>,
+) -> impl Iterator<Item = &'a String> {
+    topics.keys().filter(move |name| {
+        expression.matches(name) && filter.is_none_or(|filter| (filter.allows)(name))
+    })
 }
 
 fn expression_bytes(text: &str, expression: &Expression) -> usize {

@@ -216,7 +216,7 @@ pub const LEAVING_MAX: usize = MEMBERS_MAX;
 /// The most topics that a KIP-848 member subscribes to by name. Error: `INVALID_REQUEST`.
 pub const SUBSCRIBED_TOPICS_MAX: usize = 2_000;
 
-/// The most topics that one regular expression subscribes to. If more match, the first ones by name are used.
+/// The most topics that one regular expression subscribes to. Error: `INVALID_REGULAR_EXPRESSION`.
 pub const MATCHED_TOPICS_MAX: usize = 10_000;
 
 /// The most topics in which a KIP-848 member owns partitions. Error: `INVALID_REQUEST`.

@@ -49,6 +49,15 @@ impl ConsumerGroup {
             Err(error) => return turn.refuse(request, error),
         };
 
+        // New topics can take an admitted expression over the limit, so every heartbeat is checked.
+        let member = self.state.members.get(&beat.member_id);
+        let stored_regex = member.and_then(|member| member.subscribed_regex.as_ref());
+        if let Some(regex) = beat.subscribed_regex.as_ref().or(stored_regex)
+            && let Err(error) = catalog.check_matches(regex, beat.topic_filter.as_ref())
+        {
+            return turn.refuse(request, error);
+        }
+
         let mut plan = Vec::new();
         if let Sender::Replaces(old_id) = &who {
             self.tracker.hand_over(old_id, &beat.member_id);

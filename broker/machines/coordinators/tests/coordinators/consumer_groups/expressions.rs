@@ -436,13 +436,13 @@ fn offsets_of_matched_topics_cannot_be_deleted() {
 }
 
 #[test]
-fn matched_topics_are_limited() {
+fn an_expression_is_refused_once_it_matches_too_many_topics() {
     let mut world = World::without_delay();
     let names: Vec<String> = (0..MATCHED_TOPICS_MAX + 2)
         .map(|number| format!("t{number:05}"))
         .collect();
     let topics: Vec<(&str, i32, u128)> = names.iter().map(|name| (name.as_str(), 1, 1)).collect();
-    world.topics(&topics);
+    world.topics(&topics[..MATCHED_TOPICS_MAX]);
 
     let answer = world.call(GroupRequest::ConsumerHeartbeat(joining("a", &[], "t.*")));
     let Ok(GroupResponse::ConsumerHeartbeat(answer)) = answer else {
@@ -451,10 +451,6 @@ fn matched_topics_are_limited() {
 
     let assigned = answer.assignment.expect("told");
     assert_eq!(assigned.len(), MATCHED_TOPICS_MAX);
-    assert!(
-        assigned.keys().eq(&names[..MATCHED_TOPICS_MAX]),
-        "the first ones by name"
-    );
 
     world.fail_over();
     let owning = ConsumerHeartbeat {
@@ -466,6 +462,15 @@ fn matched_topics_are_limited() {
         "1",
         "the assignment survives a failover"
     );
+
+    world.topics(&topics);
+    for refused in [beat("a", 1), joining("b", &[], "t.*")] {
+        let answer = world.call(GroupRequest::ConsumerHeartbeat(refused));
+        assert!(
+            matches!(answer, Err(GroupError::InvalidRegularExpression { .. })),
+            "{answer:?}"
+        );
+    }
 }
 
 /// Unused expressions are evicted when the cache is full.
@@ -538,6 +543,20 @@ fn world_with_acls() -> World {
     });
     world.topics(&TOPICS);
     world
+}
+
+#[test]
+fn hidden_topics_do_not_count_towards_the_limit_of_matches() {
+    let mut world = world_with_acls();
+    let hidden: Vec<String> = (0..MATCHED_TOPICS_MAX)
+        .map(|number| format!("a{number}"))
+        .collect();
+    let mut topics = TOPICS.to_vec();
+    topics.extend(hidden.iter().map(|name| (name.as_str(), 1, 9)));
+    world.topics(&topics);
+
+    let joins = seeing(1, &["orders"], joining("a", &[], ".*"));
+    assert_eq!(say(&mut world, joins), "1: orders{0, 1}");
 }
 
 #[test]
