@@ -92,7 +92,7 @@ groups:
         labels: { severity: warning, job: "raftline" }
         annotations:
           summary: "The clock of {{ $labels.instance }} jumped or differs from the other brokers' clocks, so time-based retention is paused."
-          description: "The broker deletes no records by age while its clock seems wrong. Correct the clock. With three or more brokers, deletion then resumes automatically. In a smaller cluster, also confirm the corrected time with `raftline cluster trust-clock NODE`."
+          description: "The broker deletes no records by age while its clock seems wrong. Check the machine's time, and correct it if it is wrong. Then run `raftline cluster trust-clock NODE`."
       - alert: RaftlineGroupAbandoned
         expr: "raftline_group_members{job=\"raftline\"} == 0 and delta(raftline_group_lag_records{job=\"raftline\"}[10m]) > 0"
         for: 15m

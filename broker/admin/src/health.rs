@@ -16,10 +16,12 @@ use raftline_proto::api::{BalancerWarning, LinkWarning};
 use raftline_proto::ids::{GroupId, NodeId, Offset};
 use raftline_proto::metadata::PartitionRecord;
 use raftline_proto::ordering::CollectOrdered;
+use raftline_proto::topic_change::ChangeStage;
 use raftline_services::broker::Broker;
 use raftline_services::machines::monitor::MachineMonitor;
 use raftline_services::replicas::ReplicaReport;
 use raftline_shard::controller::internal_topics::AUDIT;
+use raftline_shard::controller::topic_changes::{blocking_brokers, pending_error};
 use raftline_shard::limits::ACCESS_LEVEL;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -27,6 +29,9 @@ use std::time::Duration;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tonic::Code;
+
+/// The most pending topic changes that a broker's warnings name.
+const PENDING_CHANGES_LISTED: usize = 10;
 
 /// How often a broker that has just started checks whether its replicas have caught up.
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
@@ -133,6 +138,7 @@ impl Health {
     pub fn warnings(&self) -> Vec<String> {
         let mut warnings = self.broker.security.warnings(self.broker.clock.now().wall);
         warnings.extend(self.broker.tables.warnings());
+        warnings.extend(self.broker.shares.blocked_groups());
         warnings.extend(self.broker.tiering.option_warnings());
         for (group, warning) in self.machines.warnings() {
             warnings.push(format!("{}: {warning}", self.broker.view.name_of(group)));
@@ -157,7 +163,61 @@ impl Health {
             )
         }));
         warnings.extend(self.far_future_warning());
+        warnings.extend(self.compaction_warning());
+        warnings.extend(self.pending_change_warnings());
         warnings
+    }
+
+    /// Names the topic changes that wait for an unreachable broker. Only the controller has any.
+    fn pending_change_warnings(&self) -> Vec<String> {
+        let view = &self.broker.view;
+        let own = self.broker.identity.node();
+        if view
+            .leader(GroupId::COORDINATOR)
+            .and_then(|known| known.leader)
+            != Some(own)
+        {
+            return Vec::new();
+        }
+
+        let image = view.image();
+        let conditions = view.conditions();
+        let is_unreachable = |node: NodeId| node != own && !view.is_alive(node);
+        let pending = image.topic_changes.iter().filter(|change| {
+            change.stage == ChangeStage::Pending
+                && blocking_brokers(&image, &conditions, change).any(is_unreachable)
+        });
+
+        pending
+            .take(PENDING_CHANGES_LISTED)
+            .map(|change| pending_error(&image, &conditions, change).to_string())
+            .collect()
+    }
+
+    fn compaction_warning(&self) -> Option<String> {
+        let view = &self.broker.view;
+        let image = view.image();
+        let own = self.broker.identity.node();
+        let has_replica = |group| {
+            let mut partitions = image
+                .topics
+                .iter()
+                .flat_map(|topic| topic.partitions.iter());
+            partitions
+                .any(|partition| partition.group == group && partition.replicas.contains(&own))
+        };
+
+        let failures = view.compaction_failures.repeated(has_replica);
+        let (_, cause) = failures.first()?;
+        let names: Vec<String> = failures
+            .iter()
+            .map(|(group, _)| view.name_of(*group))
+            .collect();
+
+        Some(format!(
+            "the compaction of {} fails repeatedly, so old values stay on the disk: {cause}",
+            abbreviate(&names)
+        ))
     }
 
     /// Replaces the list of local logs that have a timestamp more than a century ahead, and adds the partitions that
@@ -193,8 +253,8 @@ impl Health {
 
         Some(format!(
             "records in {} have timestamps more than a century ahead, so retention counts their age from their \
-             arrival. Check that the producers send milliseconds, or set message.timestamp.after.max.ms to reject \
-             such records",
+             arrival. Check that the producers send milliseconds, or reset message.timestamp.after.max.ms to \
+             reject such records",
             abbreviate(&partitions)
         ))
     }

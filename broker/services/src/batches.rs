@@ -1,5 +1,6 @@
 //! Validation of produced batches. Every API runs it after admitting a request and before appending to a partition.
 
+mod delays;
 mod invalid_records;
 pub mod scan;
 mod schema_ids;
@@ -9,14 +10,16 @@ use super::local_node::LocalNode;
 use super::partitions::Writable;
 use super::schemas::SchemaRegistry;
 use bytes::Bytes;
+use delays::LongestDelay;
 use raftline_common::clock::Clock;
 use raftline_engine::view::NodeView;
 use raftline_proto::batch::corrections::with_create_time;
 use raftline_proto::batch::{self, BatchError, BatchHeader, Record, RecordError, RecordPart};
 use raftline_proto::entry::BatchInfo;
 use raftline_proto::time::Timestamp;
+use raftline_shard::image::TopicImage;
 use raftline_shard::topic_configs::{
-    Cleanup, schema_validation, valid_timestamp_range, validates_compressed,
+    Cleanup, schema_validation, timestamp_type, valid_timestamp_range, validates_compressed,
 };
 use scan::{RecordVisitor, ScanBudget, ValidationPool};
 use std::collections::BTreeMap;
@@ -95,10 +98,23 @@ impl BatchValidator {
             budget.admit(&bytes)?;
         }
 
-        let rules = RecordRules::of(&topic.configs, self.clock.now().wall);
+        let now = self.clock.now().wall;
+        let mut rules = RecordRules::of(&topic.configs, now);
+        // After a jump of the system's clock, the producers may have jumped too.
+        if let Some((_, last)) = &mut rules.timestamps {
+            let jump = self.clock.system_now().wall.get().saturating_sub(now.get());
+            *last = Timestamp(last.get().saturating_add(jump.max(0)));
+        }
+
+        let may_be_invalid = if is_compressed {
+            validates_compressed(&topic.configs)
+        } else {
+            LongestDelay::may_be_in(&bytes)
+        };
+
         // These futures are boxed to keep the future of the common case small.
-        if rules.restrict() || (is_compressed && validates_compressed(&topic.configs)) {
-            (bytes, info) = Box::pin(self.check_records(budget, bytes, info, rules)).await?;
+        if rules.restrict(info.max_timestamp) || may_be_invalid {
+            (bytes, info) = Box::pin(self.check_records(topic, budget, bytes, info, rules)).await?;
         } else if is_compressed && info.max_timestamp < info.base_timestamp {
             // The header is plainly wrong. The topic trusts its producers, so unreadable records are no error.
             if let (rules, Ok(())) = Box::pin(self.scan(budget, &bytes, rules)).await? {
@@ -121,6 +137,7 @@ impl BatchValidator {
     /// Checks every record, and renumbers the records if necessary. The result has their real max timestamp.
     async fn check_records(
         &self,
+        topic: &TopicImage,
         budget: &mut ScanBudget<'_>,
         mut bytes: Bytes,
         mut info: BatchInfo,
@@ -140,6 +157,7 @@ impl BatchValidator {
         }
 
         result?;
+        visited.delay.check(topic)?;
         info.max_timestamp = visited.max_timestamp;
         Ok((bytes, info))
     }
@@ -159,6 +177,7 @@ struct RecordRules {
     timestamps: Option<(Timestamp, Timestamp)>,
     /// The greatest timestamp of the records visited so far.
     max_timestamp: Timestamp,
+    delay: LongestDelay,
 }
 
 impl RecordRules {
@@ -167,17 +186,21 @@ impl RecordRules {
             needs_keys: Cleanup::of(configs).compacts(),
             timestamps: valid_timestamp_range(configs, now),
             max_timestamp: Timestamp(i64::MIN),
+            delay: LongestDelay::new(now, timestamp_type(configs)),
         }
     }
 
-    /// Returns whether a well-formed record can break these rules.
-    const fn restrict(self) -> bool {
-        self.needs_keys || self.timestamps.is_some()
+    /// Returns whether a well-formed batch with this max timestamp can break these rules.
+    fn restrict(self, max_timestamp: Timestamp) -> bool {
+        let can_exceed =
+            |(first, last): (Timestamp, Timestamp)| first.get() > i64::MIN || max_timestamp > last;
+        self.needs_keys || self.timestamps.is_some_and(can_exceed)
     }
 }
 
 impl RecordVisitor for RecordRules {
-    fn visit(&mut self, _: u32, record: &Record<'_>) -> Result<(), RecordError> {
+    fn visit(&mut self, at: u32, record: &Record<'_>) -> Result<(), RecordError> {
+        self.delay.visit(at, record);
         self.max_timestamp = self.max_timestamp.max(record.timestamp);
         if self.needs_keys && record.key.is_none() {
             return Err(RecordError::NoKey);

@@ -306,16 +306,15 @@ pub(crate) const RESPONSE_UNREAD_TIME_MAX: Duration = Duration::from_secs(20);
 /// How often the broker looks for stalled connections while response memory is short.
 pub(crate) const RESPONSE_STALL_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Each API has a separate limit on connections that have not authenticated yet: a quarter of its connection limit,
-/// clamped to this range.
-pub const PENDING_CONNECTIONS: RangeInclusive<usize> = 16..=1024;
+/// Beyond its connection limit, each API has a reserve for connections that have not authenticated yet: a quarter of
+/// that limit, clamped to this range.
+pub const PENDING_RESERVE: RangeInclusive<usize> = 16..=1024;
 
-/// At the limit on unauthenticated connections, a new connection evicts the oldest one if that has had this long to
-/// authenticate.
-pub const PENDING_AGE_MIN: Duration = Duration::from_secs(1);
+/// When that reserve is used up, a new connection evicts an unauthenticated one that has been silent for this long.
+pub const PENDING_SILENCE_MIN: Duration = Duration::from_secs(5);
 
-/// The default limit on unauthenticated connections per address and listener. `--max-connections-per-address` overrides
-/// it.
+/// The unauthenticated connections per address and listener from which that address may not use the reserve.
+/// `--max-connections-per-address` overrides it.
 pub const UNPROVEN_CONNECTIONS_MAX: u32 = 128;
 
 /// The lowest limit on unauthenticated connections per address. Another broker must be able to open all of its
@@ -348,9 +347,21 @@ pub const LOGIN_FAILURES_EXPIRY: Duration = Duration::from_secs(60);
 /// A login that has waited this long to be checked gets a retriable error.
 pub const LOGIN_WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// How long the gRPC API accepts the token (ticket) that it issues after a SCRAM login, unless the configured session
+/// How long the gRPC and etcd APIs accept the tokens that they issue after a login, unless the configured session
 /// lifetime is shorter.
 pub const TICKET_LIFETIME: Duration = Duration::from_secs(3600);
+
+/// The feature level from which every broker verifies the signed tokens of etcd's clients.
+pub const CLUSTER_TOKENS_LEVEL: u32 = 18;
+
+/// The first pause between two checks of a table's replicas. It doubles up to [`REPLICA_POLL_PAUSE_MAX`].
+pub const REPLICA_POLL_PAUSE_MIN: Duration = Duration::from_millis(2);
+
+/// The longest pause between two checks of a table's replicas.
+pub const REPLICA_POLL_PAUSE_MAX: Duration = Duration::from_millis(100);
+
+/// How long etcd's `Defragment` waits for the compaction.
+pub const COMPACTION_WAIT_MAX: Duration = Duration::from_secs(600);
 
 /// The maximum cached authorisation decisions. A full cache is cleared.
 pub const DECISIONS_MAX: usize = 100_000;
@@ -440,6 +451,10 @@ pub const SHARE_READ_BYTES: usize = 512 << 10;
 
 /// The total size of one read of each queue. With many queues, this limits reads more than [`SHARE_READ_BYTES`].
 pub const SHARE_CACHE_BYTES: usize = 32 << 20;
+
+/// The records that may wait for their first due time in all of a broker's queues together, at about 130 bytes each.
+/// Further ones count towards their group's limit of unfinished records.
+pub const SHARE_SCHEDULED_RECORDS: usize = 1_000_000;
 
 /// How long a queue's read waits for new records.
 pub const SHARE_READ_WAIT: Duration = Duration::from_secs(10);

@@ -100,6 +100,12 @@ pub enum RecordError {
         /// The latest accepted timestamp.
         last: Timestamp,
     },
+    /// Retention could delete the record before its due time.
+    DelayTooLong {
+        delay_ms: i64,
+        /// The longest delay that the topic accepts.
+        delay_ms_max: i64,
+    },
     /// The record has no key, but its topic is compacted.
     NoKey,
     /// The key or value has no schema id, but the topic requires one.
@@ -355,6 +361,15 @@ impl fmt::Display for RecordError {
                 found.get(),
                 first.get(),
                 last.get()
+            ),
+            Self::DelayTooLong {
+                delay_ms,
+                delay_ms_max,
+            } => write!(
+                formatter,
+                "retention could delete the record before it is delivered. It is due {delay_ms} ms after its \
+                 timestamp (header raftline-due), and the topic allows {delay_ms_max} ms. Raise the topic's \
+                 retention.ms, or shorten the delay"
             ),
             Self::NoKey => {
                 write!(

@@ -1,6 +1,6 @@
 //! Tests `raftline consume --share`, `raftline share` and `raftline dlq`, and their permissions.
 
-use crate::common::{Broker, cli_command, error_message, eventually_contains};
+use crate::common::{Broker, cli_command, error_message, eventually_contains, output_in_time};
 use crate::wording::assert_wording;
 use serde_json::{Value, json};
 
@@ -532,4 +532,79 @@ fn commands_need_their_permissions_and_are_audited() {
             },
         );
     }
+}
+
+#[test]
+fn a_job_that_retention_would_delete_before_it_is_due_is_refused() {
+    let broker = start();
+    for codec in ["none", "lz4"] {
+        let line = format!("produce t --delay 30d --compression {codec}");
+        let error = broker.refused(&words(&line), "job".repeat(100).as_bytes());
+        assert!(error.contains("retention.ms"), "{error}");
+    }
+    assert_eq!(run(&broker, "consume t --until-end", ""), "");
+
+    run(&broker, "produce t --delay 6d", "job");
+    run(&broker, "topic alter t -c retention.ms=31d", "");
+    run(&broker, "produce t --delay 30d", "job");
+}
+
+#[test]
+fn a_retry_is_delivered_before_retention_can_delete_it() {
+    let broker = start();
+    run(&broker, "share create g --backoff 30d", "");
+    run(
+        &broker,
+        "share alter g -c share.record.lock.duration.ms=2000",
+        "",
+    );
+
+    // The default retention of seven days ends in half an hour.
+    broker.ok(
+        &["produce", "t", "--timestamp", "10050 minutes ago"],
+        b"job",
+    );
+
+    assert_eq!(
+        run(&broker, "consume t --share g -n 1 --release", ""),
+        "job\n"
+    );
+    let worker = broker.spawn(&words("consume t --share g -n 1"));
+    assert_eq!(output_in_time("consume", worker).stdout, b"job\n");
+}
+
+#[test]
+fn delayed_jobs_do_not_block_a_job_that_is_due() {
+    let broker = start();
+    run(&broker, "share create g", "");
+    run(&broker, "produce t --delay 1d", &"later\n".repeat(2500));
+    run(&broker, "produce t", "now");
+
+    let worker = broker.spawn(&words("consume t --share g -n 1"));
+    assert_eq!(output_in_time("consume", worker).stdout, b"now\n");
+}
+
+#[test]
+fn health_names_a_group_that_its_retries_block() {
+    let broker = start();
+    run(&broker, "share create stuck --backoff 1h", "");
+    run(
+        &broker,
+        "share alter stuck -c share.partition.max.record.locks=2",
+        "",
+    );
+    run(&broker, "produce t", "a\nb\nc");
+
+    let worker = broker.spawn(&words("consume t --share stuck -n 3 --release"));
+    eventually_contains(
+        "share group `stuck` reads no new records of topic t",
+        || run(&broker, "cluster health", ""),
+    );
+
+    run(
+        &broker,
+        "share alter stuck -c share.partition.max.record.locks=3",
+        "",
+    );
+    assert_eq!(output_in_time("consume", worker).stdout, b"a\nb\nc\n");
 }

@@ -165,8 +165,7 @@ fn clock(status: &NodeStatusReply) -> Option<Finding> {
              paused"
         );
         Finding::problem(FindingCode::ClockSkew, message).step(&format!(
-            "Correct the clock. If the cluster has fewer than three brokers, also run `raftline cluster \
-             trust-clock {node}`"
+            "Check the machine's time, and correct it if it is wrong. Then run `raftline cluster trust-clock {node}`"
         ))
     })
 }

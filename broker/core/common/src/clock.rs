@@ -56,7 +56,24 @@ impl Clock {
     /// Makes the wall time that this clock returns match the system clock again. If the system clock is known to be
     /// `ahead_of_right` milliseconds fast, that error is subtracted.
     pub fn sync_to_system(&self, ahead_of_right: i64) {
-        let ahead = Self::wall_micros().saturating_sub(micros(self.monotonic()));
+        self.set_ahead(self.system_ahead(), ahead_of_right);
+    }
+
+    /// Does the same as [`Clock::sync_to_system`], unless the system clock was set after the check that found its error.
+    /// `checked` is its distance from the monotonic clock at that check, in milliseconds. A step that passed unchecked
+    /// even for a moment would expire keys and deliver delayed records.
+    pub fn sync_to_checked(&self, checked: i64, ahead_of_right: i64) {
+        let ahead = self.system_ahead();
+        if (ahead / 1000).abs_diff(checked) < UNCHECKED_MS_MAX {
+            self.set_ahead(ahead, ahead_of_right);
+        }
+    }
+
+    fn system_ahead(&self) -> i64 {
+        Self::wall_micros().saturating_sub(micros(self.monotonic()))
+    }
+
+    fn set_ahead(&self, ahead: i64, ahead_of_right: i64) {
         self.ahead.store(
             ahead.saturating_sub(ahead_of_right.saturating_mul(1000)),
             Ordering::Relaxed,
@@ -122,6 +139,9 @@ fn micros_since_boot() -> u64 {
         .saturating_add(u64::from(nanos / 1000))
 }
 
+/// The largest difference between two readings of the system clock's offset that is not a step.
+const UNCHECKED_MS_MAX: u64 = 1000;
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -135,6 +155,16 @@ mod tests {
         assert!(second >= first);
         assert!(copy.after(Duration::from_secs(1)) > second);
         assert!(clock.now().wall > Timestamp(1_600_000_000_000));
+    }
+
+    #[test]
+    fn a_step_after_the_check_is_not_followed() {
+        const DAY: i64 = 24 * 3_600_000;
+        let clock = Clock::start();
+        clock.sync_to_system(DAY);
+
+        clock.sync_to_checked(clock.system_ahead() / 1000 - DAY, 0);
+        assert!(clock.system_now().wall.get() - clock.now().wall.get() > DAY / 2);
     }
 
     #[test]

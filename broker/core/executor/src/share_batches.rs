@@ -127,7 +127,8 @@ fn decoded(
 }
 
 /// Returns the time in the record's last header with this name. A value that is not a number is ignored.
-fn due_time(record: &Record<'_>, name: &str) -> Option<Timestamp> {
+#[must_use]
+pub fn due_time(record: &Record<'_>, name: &str) -> Option<Timestamp> {
     let value = record
         .headers
         .filter(|header| header.name == name.as_bytes())

@@ -150,6 +150,11 @@ impl WallClock {
         *self = Self::right(now);
     }
 
+    /// Returns the wall clock's [`distance`] at the last check.
+    pub const fn checked_distance(&self) -> Option<i64> {
+        self.distance
+    }
+
     /// Returns whether the clock must not be used for decisions.
     pub fn is_doubted(&self) -> bool {
         self.doubt.is_some()

@@ -8,7 +8,8 @@
 use crate::clock_skew::{self, ClockDoubt, PeerTime, WallClock};
 use crate::config::Timings;
 use crate::limits::{FEATURE_LEVEL_MAX, STOPPED_MACHINES_MAX};
-use crate::types::{Condition, FreeCapacity, LivenessChange};
+use crate::topic_configs::options::TopicOptions;
+use crate::types::{ChangeProgress, Condition, FreeCapacity, LivenessChange};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -121,6 +122,10 @@ pub struct HeartbeatMonitor {
     slowness: u32,
     stopping: bool,
     stopped_machines: Arc<BTreeSet<GroupId>>,
+    /// The leader of the metadata group that this broker follows.
+    controller: Option<NodeId>,
+    topic_changes: ChangeProgress,
+    topic_options: TopicOptions,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -172,6 +177,9 @@ impl HeartbeatMonitor {
             slowness: 0,
             stopping: false,
             stopped_machines: Arc::default(),
+            controller: Some(own),
+            topic_changes: ChangeProgress::default(),
+            topic_options: TopicOptions::default(),
         };
 
         pulse.add_peers(peers);
@@ -188,6 +196,28 @@ impl HeartbeatMonitor {
         let listed = groups.iter().take(STOPPED_MACHINES_MAX);
         if !listed.clone().eq(self.stopped_machines.iter()) {
             self.stopped_machines = Arc::new(listed.copied().collect_set());
+        }
+    }
+
+    /// Sets the controller whose metadata this broker follows. It counts only while its heartbeats arrive.
+    pub const fn set_controller(&mut self, controller: Option<NodeId>) {
+        self.controller = controller;
+    }
+
+    /// Sets [`Condition::topic_changes`]. New progress is announced immediately, because a client waits for it.
+    pub fn set_topic_changes(&mut self, progress: ChangeProgress, now: Monotonic) {
+        if progress != self.topic_changes {
+            self.topic_changes = progress;
+            self.next_beat = self.next_beat.min(now);
+        }
+    }
+
+    /// Sets the options that this broker reports.
+    #[must_use]
+    pub fn with_topic_options(self, topic_options: TopicOptions) -> Self {
+        Self {
+            topic_options,
+            ..self
         }
     }
 
@@ -223,6 +253,12 @@ impl HeartbeatMonitor {
     #[must_use]
     pub fn clock_doubt(&self) -> Option<ClockDoubt> {
         self.wall.doubted()
+    }
+
+    /// Returns the wall clock's offset from the monotonic clock in milliseconds, as of [`Self::clock_doubt`].
+    #[must_use]
+    pub const fn checked_distance(&self) -> Option<i64> {
+        self.wall.checked_distance()
     }
 
     /// Trusts the wall clock again, after an operator has corrected it.
@@ -284,6 +320,11 @@ impl HeartbeatMonitor {
     pub fn connected(&mut self, to: NodeId, now: Monotonic, beats: &mut Vec<HeartbeatAction>) {
         if let Some(peer) = self.peers.get_mut(&to) {
             peer.deaf = false;
+
+            if peer.boot.is_some() && !core::mem::replace(&mut peer.condition.is_outdated, true) {
+                let change = LivenessChange::Condition(peer.condition.clone());
+                beats.push(HeartbeatAction::Notify { peer: to, change });
+            }
         }
         self.mark_heard(to, now, true, beats);
     }
@@ -426,7 +467,13 @@ impl HeartbeatMonitor {
         let shards = self.shards;
         let replicas_max = self.replicas_max;
         let feature_level_max = FEATURE_LEVEL_MAX;
+        let is_reachable =
+            |node| node == self.own || self.peers.get(&node).is_some_and(|peer| peer.is_up);
         let condition = Condition {
+            lacks_controller: metadata_closed || !self.controller.is_some_and(is_reachable),
+            is_outdated: false,
+            topic_changes: self.topic_changes.clone(),
+            topic_options: self.topic_options,
             shards,
             stuck,
             full,

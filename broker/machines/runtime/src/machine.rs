@@ -125,9 +125,6 @@ pub trait Machine: State {
     /// were loaded or applied, and after the state was cleared.
     fn state_changed(&mut self, _outputs: &mut Outputs<Self>) {}
 
-    /// Reports whether the wall clock can be trusted. Called before requests are handled, and before each tick.
-    fn note_clock(&mut self, _now: Now, _expiry: Expiry) {}
-
     /// Handles the deadlines that have passed. Called on followers too.
     fn tick(&mut self, now: Now, expiry: Expiry, outputs: &mut Outputs<Self>);
 
@@ -367,13 +364,16 @@ pub struct TopicSummary {
     pub id: u128,
 }
 
-/// Whether data may be deleted because of its age.
+/// Whether stored offsets and idle transactional ids may be deleted because of their age.
+///
+/// A deadline that clients rely on, such as a key's time to live, must ignore this. The wall time that a machine
+/// receives is already corrected for a step of the clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Expiry {
-    /// Data may expire, because this broker's wall clock appears to be correct.
+    /// They may be deleted, because this broker's wall clock appears to be correct.
     Allowed,
-    /// Nothing may expire, because this broker's wall clock has jumped or differs from the other brokers' clocks. A
-    /// clock that is days ahead would make everything expire.
+    /// They must be kept, because this broker's wall clock has jumped or differs from the other brokers' clocks. A
+    /// clock that is days ahead would delete all of them.
     Paused,
 }
 

@@ -330,7 +330,7 @@ impl<M: Machine> Runtime<M> {
         self.machine.configure(configs);
     }
 
-    /// Handles the deadlines that have passed. Nothing expires by age while this broker's wall clock may be wrong.
+    /// Handles the deadlines that have passed. No offsets are deleted by age while the wall clock may be wrong.
     pub fn tick(&mut self, now: Now, clock_is_doubted: bool, actions: &mut Actions<M>) {
         let is_due = |deadline: Option<Monotonic>| deadline.is_some_and(|at| at <= now.monotonic);
         if let Some(why) = self.machine.take_failure() {
@@ -349,7 +349,11 @@ impl<M: Machine> Runtime<M> {
         }
 
         self.retry_calls(now, actions);
-        let expiry = self.check_clock(now, clock_is_doubted);
+        let expiry = if self.clock.jumped(now) || clock_is_doubted {
+            Expiry::Paused
+        } else {
+            Expiry::Allowed
+        };
         if is_due(self.machine.next_deadline()) {
             self.with_machine(now, actions, |machine, outputs| {
                 machine.tick(now, expiry, outputs)
@@ -361,17 +365,6 @@ impl<M: Machine> Runtime<M> {
         {
             self.ask(LogRequest::Trim { term, below }, actions);
         }
-    }
-
-    /// Decides whether data may expire now, and reports that to the state machine. Call it before handling requests.
-    pub fn check_clock(&mut self, now: Now, clock_is_doubted: bool) -> Expiry {
-        let expiry = if self.clock.jumped(now) || clock_is_doubted {
-            Expiry::Paused
-        } else {
-            Expiry::Allowed
-        };
-        self.machine.note_clock(now, expiry);
-        expiry
     }
 
     /// Returns the time at which [`Runtime::tick`] must be called, or `None` if no deadline is pending.

@@ -440,6 +440,8 @@ impl Machine for Region {
         operation: Operation,
         outputs: &mut RegionOutputs,
     ) {
+        self.db.now = now.wall.get();
+
         let is_confirmed = freshness(&operation) != Freshness::Local;
         let is_refused = self
             .leader
@@ -512,15 +514,8 @@ impl Machine for Region {
         self.account_memory();
     }
 
-    fn note_clock(&mut self, now: Now, expiry: Expiry) {
-        self.db.expiry_horizon = if expiry == Expiry::Allowed {
-            now.wall.get()
-        } else {
-            i64::MIN
-        };
-    }
-
     fn tick(&mut self, now: Now, _: Expiry, outputs: &mut RegionOutputs) {
+        self.db.now = now.wall.get();
         self.run_upkeep();
         self.append_changes(now, outputs);
         self.schedule_upkeep(now);

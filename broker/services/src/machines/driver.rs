@@ -212,9 +212,6 @@ impl<M: Machine> MachineDriver<M> {
         self.refresh_topics();
 
         let now = self.links.clock.now();
-        self.runtime
-            .check_clock(now, self.links.view.is_clock_doubted());
-
         while self.has_work() {
             match self.backlog.pop_front() {
                 Some(queued) => self.handle_request(now, queued),

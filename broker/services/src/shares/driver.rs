@@ -9,7 +9,6 @@ use futures_util::stream::FuturesUnordered;
 use raftline_coordinators::shares::Queue;
 use raftline_coordinators::shares::queue::{DeadLetter, QueueRead, ReadResult, ReadTarget, Task};
 use raftline_executor::share_batches;
-use raftline_machines::machine::Expiry;
 use raftline_proto::ids::{GroupId, Offset};
 use raftline_proto::shares::reply::Response;
 use raftline_proto::shares::request::Operation;
@@ -75,7 +74,7 @@ impl ShareGroups {
             return Err(Failure::new(Code::UnknownTopicOrPartition, why));
         };
 
-        queue.tick(now, self.expiry());
+        queue.tick(now);
         handle.phase.send_replace(Phase::Open(queue.committed()));
         state.queue = Some(queue);
         state.wake_waiters();
@@ -148,6 +147,7 @@ impl ShareGroups {
 
         loop {
             let read_bytes = self.queues.read_bytes();
+            let scheduled_max = self.queues.scheduled_max();
             let wait = {
                 let mut state = handle.state.lock();
                 let now = self.links.clock.now();
@@ -166,7 +166,8 @@ impl ShareGroups {
                     None => {}
                 }
 
-                queue.tick(now, self.expiry());
+                queue.limit_scheduled(scheduled_max);
+                queue.tick(now);
                 while let Some(task) = queue.next_task(now, read_bytes) {
                     tasks.push(self.perform(
                         handle,
@@ -319,14 +320,6 @@ impl ShareGroups {
             }
 
             sleep(SHARE_RETRY_PAUSE).await;
-        }
-    }
-
-    fn expiry(&self) -> Expiry {
-        if self.links.view.is_clock_doubted() {
-            Expiry::Paused
-        } else {
-            Expiry::Allowed
         }
     }
 }

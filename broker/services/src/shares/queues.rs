@@ -3,7 +3,8 @@
 
 use super::{ShareGroups, not_leader};
 use crate::limits::{
-    SHARE_CACHE_BYTES, SHARE_QUEUES_MAX, SHARE_READ_BYTES, SHARE_SUPERVISION_PAUSE,
+    SHARE_CACHE_BYTES, SHARE_QUEUES_MAX, SHARE_READ_BYTES, SHARE_SCHEDULED_RECORDS,
+    SHARE_SUPERVISION_PAUSE,
 };
 use futures_util::FutureExt as _;
 use parking_lot::{Mutex, RwLock};
@@ -13,7 +14,9 @@ use raftline_proto::ids::{GroupId, Term};
 use raftline_proto::shares::{Code, Failure, Partition};
 use raftline_raft::types::Role;
 use raftline_shard::controller::group_configs::ShareSettings;
-use std::collections::HashMap;
+use raftline_shard::image::Topics;
+use raftline_shard::topic_configs::Settings;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use tokio::sync::{Notify, watch};
 
@@ -101,6 +104,11 @@ impl Queues {
         (SHARE_CACHE_BYTES / self.0.read().len().max(1)).min(SHARE_READ_BYTES)
     }
 
+    /// Returns each queue's share of the records that may wait for their first due time.
+    pub fn scheduled_max(&self) -> usize {
+        SHARE_SCHEDULED_RECORDS / self.0.read().len().max(1)
+    }
+
     /// Stops a queue, and fails the requests that wait for it.
     pub fn close(&self, handle: &Arc<QueueHandle>, failure: Failure) {
         let key = (handle.group.clone(), handle.partition);
@@ -177,10 +185,13 @@ impl ShareGroups {
     pub(super) async fn supervise_queues(self: Arc<Self>) {
         let mut changes = self.links.view.changes();
         let mut configs = Arc::default();
+        let mut topics = Topics::default();
         while let Some(Ok(())) = self.stop.run_until_cancelled(changes.changed()).await {
             let image = self.links.view.image();
             let is_reconfigured = !Arc::ptr_eq(&configs, &image.group_configs);
             configs = Arc::clone(&image.group_configs);
+            let changed_topics = image.topics.changed_since(&topics);
+            topics.clone_from(&image.topics);
 
             let running: Vec<_> = self.queues.0.read().values().cloned().collect();
             for handle in &running {
@@ -188,7 +199,9 @@ impl ShareGroups {
                     || self.leads_in(handle.raft_group) != Some(handle.term)
                 {
                     self.queues.close(handle, not_leader());
-                } else if is_reconfigured && let Some(queue) = &mut handle.state.lock().queue {
+                } else if (is_reconfigured || changed_topics.contains(&handle.partition.topic()))
+                    && let Some(queue) = &mut handle.state.lock().queue
+                {
                     queue.configure(self.settings(handle));
                     handle.changed.notify_one();
                 }
@@ -210,7 +223,37 @@ impl ShareGroups {
         settings
             .dead_letter_topic
             .take_if(|topic| *topic == handle.topic);
+
+        settings.retention_ms = self.links.view.with_image(|image| {
+            Settings::of_topic(image.topics.get(handle.partition.topic())?).retention_ms
+        });
         settings
+    }
+
+    /// Returns a health warning for each group and topic in which waiting records keep newer ones from being read.
+    pub fn blocked_groups(&self) -> BTreeSet<String> {
+        let running: Vec<_> = self.queues.0.read().values().cloned().collect();
+
+        let mut warnings = BTreeSet::new();
+        for handle in running {
+            if handle
+                .state
+                .lock()
+                .queue
+                .as_ref()
+                .is_some_and(Queue::is_blocked)
+            {
+                warnings.insert(format!(
+                    "the share group `{}` reads no new records of topic {}, because too many of its records are \
+                     delayed or wait for a dead letter. Run `raftline share describe`. Then fix the failing jobs, \
+                     add partitions, or raise the group's share.partition.max.record.locks",
+                    handle.group.escape_debug(),
+                    handle.topic
+                ));
+            }
+        }
+
+        warnings
     }
 
     /// Logs a problem of a group, at most once in each interval.

@@ -312,12 +312,10 @@ impl World {
         request: M::Request,
         freshness: Freshness,
     ) {
-        let is_doubted = self.is_clock_doubted(life);
         match group.filter(|group| self.hosted::<M>(life, *group).is_some()) {
             None => M::respond(self, life, id, M::not_leader_answer()),
             Some(group) => self.with_machine::<M>(life, group, |hosted, now, actions| {
                 hosted.waiting.insert(id);
-                hosted.runtime.check_clock(now, is_doubted);
                 hosted
                     .runtime
                     .handle_request(now, id, request, freshness, actions);
@@ -390,7 +388,7 @@ impl World {
         }
     }
 
-    pub(super) fn is_clock_doubted(&self, life: Life) -> bool {
+    fn is_clock_doubted(&self, life: Life) -> bool {
         let process = self
             .nodes
             .get(&life.node)

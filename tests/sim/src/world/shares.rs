@@ -13,7 +13,6 @@ use raftline_coordinators::shares::queue::{
 use raftline_coordinators::shares::{Queue, ShareAnswer};
 use raftline_executor::payload::OutReply;
 use raftline_executor::share_batches::scan;
-use raftline_machines::machine::Expiry;
 use raftline_proto::ids::{GroupId, Offset, Term, TopicId};
 use raftline_proto::shares::reply::Response as Answer;
 use raftline_proto::shares::request::Operation;
@@ -442,11 +441,6 @@ impl World {
 
     /// Sends the responses whose write has committed, starts the queue's tasks, and sets its timer.
     fn advance_queue(&mut self, life: Life) {
-        let expiry = if self.is_clock_doubted(life) {
-            Expiry::Paused
-        } else {
-            Expiry::Allowed
-        };
         let read_bytes = self.rng.index_through(16 << 10) + 2;
 
         let (
@@ -462,7 +456,7 @@ impl World {
             return;
         };
 
-        queue.tick(now, expiry);
+        queue.tick(now);
         let ready: Vec<_> = waiting
             .extract_if(.., |response| response.write <= queue.committed())
             .collect();

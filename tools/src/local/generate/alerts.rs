@@ -196,10 +196,8 @@ const ALERTS: &[Alert] = &[
         severity: WARNING,
         summary: "The clock of {{ $labels.instance }} jumped or differs from the other brokers' clocks, so \
              time-based retention is paused.",
-        remedy: "The broker deletes no records by age while its clock seems wrong. Correct the clock. With \
-            three or more brokers, deletion then resumes automatically. In a smaller cluster, also confirm \
-            the corrected time with `raftline cluster \
-            trust-clock NODE`.",
+        remedy: "The broker deletes no records by age while its clock seems wrong. Check the machine's \
+            time, and correct it if it is wrong. Then run `raftline cluster trust-clock NODE`.",
     },
     Alert {
         name: "GroupAbandoned",

@@ -10,12 +10,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, TrySendError, sync_channel};
 use std::thread::{Builder, JoinHandle};
 
+use arc_swap::ArcSwap;
 use raftline_proto::ids::{BootId, GroupId, NodeId};
 use raftline_proto::time::{Monotonic, Now};
 use raftline_shard::heartbeat::{
     HeartbeatAction, HeartbeatMonitor, HeartbeatPayload, ShardVitals, Vitals,
 };
-use raftline_shard::types::Condition;
+use raftline_shard::types::{ChangeProgress, Condition};
 use raftline_shard::types::{Event, LivenessChange};
 
 use crate::limits;
@@ -46,6 +47,8 @@ pub enum HeartbeatEvent {
     Refused { peer: NodeId },
     /// The disk has become too full for records, or has space again.
     Full(bool),
+    /// A shard has made progress with topic changes.
+    TopicChanges,
     /// An operator has declared this broker's wall clock correct.
     TrustClock { at: Now },
     /// The broker is shutting down, and is transferring its leaderships to other brokers.
@@ -65,6 +68,7 @@ impl HeartbeatEvent {
             Self::Refused { peer } => format!("broker {peer} refused a connection"),
             Self::Full(true) => "this broker's disk is full".to_owned(),
             Self::Full(false) => "this broker's disk has space again".to_owned(),
+            Self::TopicChanges => "this broker applied a change of a topic".to_owned(),
             Self::TrustClock { .. } => "an operator confirmed this broker's clock".to_owned(),
             Self::Draining | Self::Stop => "this broker is stopping".to_owned(),
         }
@@ -120,6 +124,7 @@ struct ShardBusy {
     turns: AtomicU64,
     turn: AtomicTime,
     sync: AtomicTime,
+    change_progress: ArcSwap<ChangeProgress>,
 }
 
 /// An atomic optional time, stored as microseconds plus one, or 0 for none.
@@ -159,6 +164,21 @@ impl ShardActivity {
 
     pub(crate) fn end_turn(&self, shard: usize) {
         self.shards[shard].turn.clear();
+    }
+
+    pub(crate) fn set_change_progress(&self, shard: usize, progress: &ChangeProgress) {
+        self.shards[shard]
+            .change_progress
+            .store(Arc::new(progress.clone()));
+    }
+
+    fn change_progress(&self) -> ChangeProgress {
+        let shards = self
+            .shards
+            .iter()
+            .map(|shard| shard.change_progress.load_full());
+        let shards: Vec<Arc<ChangeProgress>> = shards.collect();
+        ChangeProgress::of_shards(shards.iter().map(Arc::as_ref))
     }
 
     /// Records the start of a shard's batch of fsyncs.
@@ -261,10 +281,12 @@ impl<S: PeerSender> HeartbeatThread<S> {
                     self.heartbeat.announce_stop(self.clock.monotonic())
                 }
                 Ok(HeartbeatEvent::Stop) | Err(RecvTimeoutError::Disconnected) => return,
-                Err(RecvTimeoutError::Timeout) => {}
+                Ok(HeartbeatEvent::TopicChanges) | Err(RecvTimeoutError::Timeout) => {}
             }
 
             let now = self.clock.system_now();
+            self.heartbeat
+                .set_topic_changes(self.busy.change_progress(), now.monotonic);
             if self.heartbeat.deadline() <= now.monotonic {
                 let metadata_closed = self.view.failure(GroupId::COORDINATOR).is_some()
                     || self.view.has_outdated_metadata(self.own);
@@ -284,11 +306,15 @@ impl<S: PeerSender> HeartbeatThread<S> {
                 self.heartbeat
                     .set_stopped_machines(&self.view.stopped_machines.read());
                 self.heartbeat.set_capacity(*self.view.capacity.read());
+                self.heartbeat
+                    .set_controller(self.view.followed_controller(self.own));
                 self.heartbeat.tick(now, vitals, &mut beats);
                 let doubt = self.heartbeat.clock_doubt();
                 self.view.set_clock_doubt(doubt);
-                self.clock
-                    .sync_to_system(doubt.and_then(|doubt| doubt.ahead).unwrap_or(0));
+                if let Some(checked) = self.heartbeat.checked_distance() {
+                    let ahead = doubt.and_then(|doubt| doubt.ahead).unwrap_or(0);
+                    self.clock.sync_to_checked(checked, ahead);
+                }
             }
 
             for beat in beats.drain(..) {
@@ -331,14 +357,15 @@ impl<S: PeerSender> HeartbeatThread<S> {
 }
 
 impl<S: PeerSender> HeartbeatThread<S> {
-    /// Returns whether a peer's new condition differs only in its stopped state machines or its free capacity.
+    /// Returns whether a peer's new condition differs only in its stopped state machines, its free capacity or its
+    /// progress with the metadata.
     fn is_health_unchanged(&self, peer: NodeId, condition: &Condition) -> bool {
         let before = Condition {
             stopped_machines: Arc::clone(&condition.stopped_machines),
             capacity: condition.capacity,
             ..self.view.condition(peer)
         };
-        before == *condition
+        before.has_same_health(condition)
     }
 
     fn log(&self, peer: NodeId, change: &LivenessChange) {
@@ -412,9 +439,8 @@ fn log_own(before: &Condition, now: &Condition) {
     match (before.clock_off, now.clock_off) {
         (false, true) => tracing::error!(
             "time-based retention is paused: this broker's wall clock jumped, or differs from the other \
-             brokers' by more than a minute. Correct the clock. Retention resumes after the clocks have \
-             agreed for a minute. In a cluster of fewer than three brokers, you must also run `raftline \
-             cluster trust-clock` with this broker's id"
+             brokers' by more than a minute. Check the machine's time, and correct it if it is wrong. Then \
+             run `raftline cluster trust-clock` with this broker's id"
         ),
         (true, false) => tracing::info!(
             "time-based retention resumes, because this broker's wall clock is considered correct again"

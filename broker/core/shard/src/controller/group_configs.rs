@@ -23,6 +23,9 @@ use raftline_proto::limits::TEXT_BYTES_MAX;
 use raftline_proto::metadata::MetadataRecord;
 use raftline_proto::transactions::Isolation;
 
+/// The record header that holds a due time, unless a group names another.
+pub const DEFAULT_DUE_HEADER: &str = "raftline-due";
+
 /// The effective configs of one share group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ShareSettings {
@@ -45,6 +48,8 @@ pub struct ShareSettings {
     pub dead_letter_topic: Option<String>,
     /// Whether a dead letter has the record's key, value and headers.
     pub copies_records: bool,
+    /// The retention of the topic that a queue reads, if it is limited. It is no config of the group.
+    pub retention_ms: Option<i64>,
 }
 
 /// Where a group starts to read a partition for which it has no progress.
@@ -93,6 +98,7 @@ impl ShareSettings {
             age_max: millis(&AGE_MAX),
             dead_letter_topic: text(&DEAD_LETTER_TOPIC),
             copies_records: is(&COPY_RECORD, "true"),
+            retention_ms: None,
         }
     }
 
@@ -395,7 +401,7 @@ const COPY_RECORD: ConfigKey = key(
 const DUE_HEADER: ConfigKey = key(
     "raftline.due.header",
     text("a header name, or empty"),
-    "raftline-due",
+    DEFAULT_DUE_HEADER,
     "The name of the record header that holds a record's earliest delivery time, as decimal milliseconds \
      since the Unix epoch.",
 );
@@ -455,8 +461,8 @@ const RECORD_LOCKS: ConfigKey = key(
     "share.partition.max.record.locks",
     int(1, UNFINISHED_RECORDS_MAX),
     "2000",
-    "The maximum number of unfinished records per partition: in flight, delayed, or waiting to be retried \
-     or dead-lettered. At this limit, the group reads no further.",
+    "The maximum number of unfinished records per partition: in flight, or waiting to be retried or \
+     dead-lettered. At this limit, the group reads no further.",
 );
 const LOCK_DURATION: ConfigKey = key(
     "share.record.lock.duration.ms",

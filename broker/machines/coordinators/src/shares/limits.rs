@@ -66,3 +66,10 @@ pub const OWNER_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The longest delay that a consumer may request when it releases a record.
 pub const DELAY_MAX: Duration = Duration::from_secs(365 * 86_400);
+
+/// Returns the latest due time of a record, in milliseconds after its timestamp. Workers then have a sixteenth of the
+/// retention, or an hour if that is less, before the record can be deleted.
+#[must_use]
+pub fn delay_ms_max(retention_ms: i64) -> i64 {
+    retention_ms - (retention_ms / 16).min(3_600_000)
+}

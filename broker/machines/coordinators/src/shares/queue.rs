@@ -1,7 +1,8 @@
 //! One share group's view of one partition, at that partition's leader.
 //!
 //! Records below the queue's *end* are finished, except for a bounded number of unfinished ones. The bound is on their
-//! number and not on their distance, so one slow record does not stall the queue.
+//! number and not on their distance, so one slow record does not stall the queue. Records that wait for their first due
+//! time have a separate and much higher bound, so that they do not hold back the records that are due.
 //!
 //! ```text
 //!  log ──► Acquired ──accept──► finished
@@ -34,7 +35,6 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::sync::atomic::Ordering::Relaxed;
 use core::time::Duration;
-use raftline_machines::machine::Expiry;
 use raftline_proto::shares::{Head, Partition, Progress, Write};
 use raftline_proto::time::{Monotonic, Now};
 use raftline_shard::controller::group_configs::ShareSettings;
@@ -47,8 +47,8 @@ pub struct Queue {
     owner: u64,
     settings: Arc<ShareSettings>,
     counts: Arc<QueueCounts>,
-    /// Whether the wall clock can be trusted. If not, no record becomes due or too old.
-    expiry: Expiry,
+    /// The most records that may wait for their first due time without counting as unfinished.
+    scheduled_max: usize,
     /// The offset of the first record that the queue has not taken from the log.
     end: u64,
     records: Unfinished,
@@ -86,7 +86,7 @@ impl Queue {
             owner: head.owner,
             settings,
             counts,
-            expiry: Expiry::Paused,
+            scheduled_max: usize::MAX,
             end: head.end,
             records: Unfinished::load(&progress.pages)?,
             cache: Cache::default(),
@@ -200,18 +200,18 @@ impl Queue {
         }
     }
 
+    /// Sets this queue's share of the broker's memory for records that wait for their first due time, in records.
+    pub const fn limit_scheduled(&mut self, records_max: usize) {
+        self.scheduled_max = records_max;
+    }
+
     /// Handles the deadlines that have passed. It is cheap if none has, and must be called before the first fetch.
-    pub fn tick(&mut self, now: Now, expiry: Expiry) {
-        self.expiry = expiry;
+    pub fn tick(&mut self, now: Now) {
         if self.locks_checked_at.is_some_and(|at| at <= now.monotonic) {
             self.expire_locks(now);
         }
 
-        while let Some(&(due, offset)) = self
-            .records
-            .delayed
-            .first()
-            .filter(|_| expiry == Expiry::Allowed)
+        while let Some(&(due, offset)) = self.records.delayed.first()
             && due <= now.wall
         {
             let slot = Slot {
@@ -237,13 +237,7 @@ impl Queue {
         let due = self.records.delayed.first().map(|(due, _)| {
             let wait =
                 Duration::from_millis(due.0.saturating_sub(now.wall.0).try_into().unwrap_or(0));
-            let is_trusted = self.expiry == Expiry::Allowed;
-            now.monotonic
-                + if is_trusted {
-                    wait.min(CLOCK_CHECK_INTERVAL)
-                } else {
-                    CLOCK_CHECK_INTERVAL
-                }
+            now.monotonic + wait.min(CLOCK_CHECK_INTERVAL)
         });
 
         [due, self.locks_checked_at, self.wanted_until]

@@ -17,6 +17,13 @@ pub(super) struct Slot {
     pub status: Status,
 }
 
+impl Slot {
+    /// Returns whether the record waits for the due time that its producer gave it.
+    const fn is_scheduled(self) -> bool {
+        self.deliveries == 0 && matches!(self.status, Status::Delayed(_))
+    }
+}
+
 /// A session's lock on a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Lock {
@@ -24,6 +31,8 @@ pub(super) struct Lock {
     pub until: Monotonic,
     /// The position of this delivery among all deliveries of the queue.
     pub serial: u64,
+    /// The record's timestamp, from which its retention counts.
+    pub timestamp: Timestamp,
     pub company: Company,
 }
 
@@ -62,6 +71,8 @@ pub(super) struct Unfinished {
     /// The available records whose content is not in memory.
     pub unread: BTreeSet<u64>,
     pub delayed: BTreeSet<(Timestamp, u64)>,
+    /// The number of delayed records that were never delivered.
+    pub scheduled: usize,
     pub archiving: BTreeSet<u64>,
     pub acquired: usize,
     pub holdings: BTreeMap<Holder, Holding>,
@@ -114,6 +125,8 @@ impl Unfinished {
             None => {}
         }
 
+        self.scheduled += usize::from(slot.is_some_and(Slot::is_scheduled));
+        self.scheduled -= usize::from(before.is_some_and(Slot::is_scheduled));
         self.pages.touch(offset);
     }
 

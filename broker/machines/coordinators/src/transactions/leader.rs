@@ -70,15 +70,8 @@ struct Held {
 /// At most one timer per id: the timeout of an ongoing transaction, or the retry of a rejected completion.
 #[derive(Debug, Default)]
 struct Timers {
-    by_id: BTreeMap<String, Timer>,
+    by_id: BTreeMap<String, Monotonic>,
     by_time: BTreeSet<(Monotonic, String)>,
-}
-
-#[derive(Clone, Copy, Debug)]
-struct Timer {
-    at: Monotonic,
-    /// Set if `at` was derived from the wall clock: the time by which the timeout has passed whatever that clock says.
-    certain_at: Option<Monotonic>,
 }
 
 /// The coordinator's state during one call on the leader.
@@ -93,21 +86,22 @@ pub(super) struct Coordinator<'a> {
 }
 
 impl Timers {
-    fn set(&mut self, id: &str, timer: Timer) {
+    fn set(&mut self, id: &str, at: Monotonic) {
         self.cancel(id);
-        self.by_time.insert((timer.at, id.into()));
-        self.by_id.insert(id.into(), timer);
+        self.by_time.insert((at, id.into()));
+        self.by_id.insert(id.into(), at);
     }
 
-    fn cancel(&mut self, id: &str) -> Option<Timer> {
-        let (id, timer) = self.by_id.remove_entry(id)?;
-        self.by_time.remove(&(timer.at, id));
-        Some(timer)
+    fn cancel(&mut self, id: &str) -> Option<Monotonic> {
+        let (id, at) = self.by_id.remove_entry(id)?;
+        self.by_time.remove(&(at, id));
+        Some(at)
     }
 
-    fn take_due(&mut self, now: Monotonic) -> Option<(String, Timer)> {
+    fn take_due(&mut self, now: Monotonic) -> Option<String> {
         let (_, id) = self.by_time.first().filter(|(at, _)| *at <= now)?.clone();
-        self.cancel(&id).map(|timer| (id, timer))
+        self.cancel(&id);
+        Some(id)
     }
 }
 
@@ -310,13 +304,9 @@ impl Coordinator<'_> {
                     None => self.resume_timeout(&id, transaction, ROLLBACK_PAUSE),
                 },
                 Some((_, TransactionState::Prepare(_))) => {
-                    self.leader.timers.set(
-                        &id,
-                        Timer {
-                            at: self.now.monotonic + ROLLBACK_PAUSE,
-                            certain_at: None,
-                        },
-                    );
+                    self.leader
+                        .timers
+                        .set(&id, self.now.monotonic + ROLLBACK_PAUSE);
                 }
                 Some((_, TransactionState::Empty | TransactionState::Complete(_))) | None => {}
             }
@@ -329,22 +319,13 @@ impl Coordinator<'_> {
             self.end_pause();
         }
 
-        while let Some((id, timer)) = self.leader.timers.take_due(now) {
+        while let Some(id) = self.leader.timers.take_due(now) {
             let Some(current) = self.planned(&id) else {
                 continue;
             };
 
-            match (current.state, timer.certain_at) {
-                (TransactionState::Ongoing, Some(at)) if expiry == Expiry::Paused && at > now => {
-                    self.leader.timers.set(
-                        &id,
-                        Timer {
-                            at,
-                            certain_at: None,
-                        },
-                    );
-                }
-                (TransactionState::Ongoing, _) => {
+            match current.state {
+                TransactionState::Ongoing => {
                     let aborted = transitions::force_abort(current, self.now.wall);
                     self.outputs.push(Output::Notice(format!(
                         "aborting the transaction of transactional id \"{}\", because it has outlasted its timeout of \
@@ -496,13 +477,9 @@ impl Coordinator<'_> {
         if next.state != TransactionState::Ongoing {
             self.leader.timers.cancel(id);
         } else if !self.leader.timers.by_id.contains_key(id) {
-            self.leader.timers.set(
-                id,
-                Timer {
-                    at: self.now.monotonic + next.timeout,
-                    certain_at: None,
-                },
-            );
+            self.leader
+                .timers
+                .set(id, self.now.monotonic + next.timeout);
         }
 
         self.append(vec![TransactionRecord {
@@ -525,13 +502,7 @@ impl Coordinator<'_> {
     fn resume_timeout(&mut self, id: &str, transaction: &Transaction, left_min: Duration) {
         let used = self.age(transaction.started.unwrap_or(transaction.updated));
         let at = self.now.monotonic + transaction.timeout.saturating_sub(used).max(left_min);
-        self.leader.timers.set(
-            id,
-            Timer {
-                at,
-                certain_at: Some(self.now.monotonic + transaction.timeout),
-            },
-        );
+        self.leader.timers.set(id, at);
     }
 
     /// Sends the markers of a committed decision.

@@ -339,7 +339,7 @@ impl World {
 
     fn wait(&mut self, millis: u64) {
         self.coordinator.millis += millis;
-        self.queue.tick(self.coordinator.now(), Expiry::Allowed);
+        self.queue.tick(self.coordinator.now());
         self.settle();
     }
 }
@@ -363,7 +363,7 @@ fn open(coordinator: &mut Coordinator, owner: u64, settings: &Arc<ShareSettings>
         Arc::default(),
     )
     .unwrap();
-    queue.tick(coordinator.now(), Expiry::Allowed);
+    queue.tick(coordinator.now());
     queue
 }
 
@@ -684,17 +684,17 @@ fn back_off_grows_survives_a_leader_change_and_ends_in_a_dead_letter() {
 }
 
 #[test]
-fn due_times_and_the_age_limit_wait_for_a_trusted_clock() {
+fn due_times_and_the_age_limit_survive_a_leader_change() {
     let mut world = World::new(3, &[("raftline.record.age.max.ms", "5000"), DEAD_LETTERS]);
     world.log.extend([(0, Some(3000)), (2, Some(9000))]);
     assert_eq!(world.fetch(1, 10), [(1, 1)]);
 
     world.fail_over();
-    world.coordinator.millis = 3000;
-    world.queue.tick(world.coordinator.now(), Expiry::Paused);
+    world.coordinator.millis = 2999;
+    world.wait(0);
     assert_eq!(world.fetch(1, 10), [(1, 2)]);
 
-    world.wait(0);
+    world.wait(1);
     assert_eq!(world.fetch(1, 10), [(0, 1)]);
     world.wait(6000);
     assert_eq!(world.fetch(1, 10), []);
@@ -706,6 +706,26 @@ fn due_times_and_the_age_limit_wait_for_a_trusted_clock() {
             cause: Cause::AgeLimit
         }]
     );
+}
+
+#[test]
+fn scheduled_records_have_their_own_limit_and_become_due_within_the_limit_of_locks() {
+    let mut world = World::new(6, &[("share.partition.max.record.locks", "2")]);
+    world.log.extend((0..5).map(|offset| (offset, Some(3000))));
+    world.queue.limit_scheduled(2);
+    assert_eq!(world.fetch(1, 10), []);
+    assert!(world.queue.is_blocked());
+
+    world.fail_over();
+    assert_eq!(world.fetch(1, 10), [(5, 1)]);
+    assert!(!world.queue.is_blocked());
+
+    world.wait(3000);
+    assert_eq!(world.fetch(1, 10), [(0, 1)]);
+    assert!(!world.queue.is_ready());
+
+    world.acknowledge(1, &[(0..=0, Verdict::Accept)]).unwrap();
+    assert_eq!(world.fetch(1, 10), [(1, 1)]);
 }
 
 #[test]

@@ -478,12 +478,12 @@ fn the_last_epoch_is_followed_by_a_new_producer_id() {
 
 #[test]
 fn a_new_coordinator_grants_the_rest_of_the_timeout() {
-    for (expiry, left) in [(Expiry::Allowed, TIMEOUT / 2), (Expiry::Paused, TIMEOUT)] {
+    for expiry in [Expiry::Allowed, Expiry::Paused] {
         let mut world = World::new();
         let producer = world.begin();
         world.pass(TIMEOUT / 2, expiry);
         world.fail_over();
-        world.pass(left - Duration::from_millis(1), expiry);
+        world.pass(TIMEOUT / 2 - Duration::from_millis(1), expiry);
         assert!(world.uncommitted.is_empty(), "{expiry:?}");
 
         world.pass(Duration::from_millis(1), expiry);

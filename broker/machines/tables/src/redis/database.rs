@@ -92,12 +92,10 @@ pub(super) struct Database {
     /// Arguments, replies and changes are counted for every command. A command that examines more data than it returns
     /// or changes must count that itself.
     pub work: WorkMeter,
-    /// The wall clock during the current request, in milliseconds since 1970.
+    /// The wall time of the current request or tick, in milliseconds since 1970. Keys expire up to this time.
     pub now: i64,
     /// The user of the current request, or 0 if no shares apply.
     pub user: u64,
-    /// Keys expire up to this time: the last reading of the wall clock, or `i64::MIN` if that cannot be trusted.
-    pub expiry_horizon: i64,
     /// Whether the table can have several regions. It then has only database 0.
     pub is_sharded: bool,
     /// Whether the cluster has reached [`LARGE_REMOVALS_LEVEL`](super::limits::LARGE_REMOVALS_LEVEL).
@@ -381,7 +379,7 @@ impl Database {
     /// then run on the leader.
     pub fn expire_if_due(&mut self, name: &[u8]) -> Result<(), Failure> {
         let expires_at = self.store.key(name).and_then(|key| key.info().expires_at);
-        if expires_at.is_some_and(|at| at <= self.expiry_horizon) {
+        if expires_at.is_some_and(|at| at <= self.now) {
             self.delete_because(name, Cause::Expiry)?;
         }
         Ok(())

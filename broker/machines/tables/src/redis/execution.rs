@@ -66,7 +66,6 @@ impl Region {
             leader.traffic.advance(now.monotonic, self.db.store.owned());
         }
 
-        self.db.now = now.wall.get();
         self.db.user = request.user;
         self.has_denied_write = false;
         let protocol = if request.is_resp3 {

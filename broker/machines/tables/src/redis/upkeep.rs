@@ -53,9 +53,8 @@ impl Region {
     /// Sets the time of the next upkeep, unless an earlier one is set.
     pub(super) fn schedule_upkeep(&mut self, now: Now) {
         let store = &self.db.store;
-        let until_expiry = |key: &Cell| match self.db.expiry_horizon {
-            i64::MIN => UPKEEP_RETRY,
-            _ => Duration::from_millis(key.position.saturating_sub(now.wall.get().unsigned_abs())),
+        let until_expiry = |key: &Cell| {
+            Duration::from_millis(key.position.saturating_sub(now.wall.get().unsigned_abs()))
         };
         let wait = match self.cleanup() {
             _ if self.awaits_repair() => Some(UPKEEP_PAUSE),
@@ -75,9 +74,7 @@ impl Region {
     }
 
     pub(super) fn has_expired(&self, key: &Cell) -> bool {
-        key.info()
-            .expires_at
-            .is_some_and(|at| at <= self.db.expiry_horizon)
+        key.info().expires_at.is_some_and(|at| at <= self.db.now)
     }
 
     pub(super) fn has_expired_keys(&self) -> bool {
@@ -91,10 +88,7 @@ impl Region {
     /// Returns the first of this region's keys that have expired.
     pub(super) fn expired_keys(&self) -> impl Iterator<Item = &Cell> {
         let store = &self.db.store;
-        let due = store
-            .expiries()
-            .due(self.db.expiry_horizon)
-            .take(UPKEEP_CELLS_MAX);
+        let due = store.expiries().due(self.db.now).take(UPKEEP_CELLS_MAX);
         due.filter_map(|(database, name)| store.key_in(database, name))
             .filter(|key| store.owned().contains(&CollectionId::KEYS.slot_of(key)))
     }

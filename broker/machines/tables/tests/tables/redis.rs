@@ -41,7 +41,6 @@ struct Leader {
     partition: PartitionIndex,
     configs: BTreeMap<String, String>,
     now: Now,
-    expiry: Expiry,
     log: Vec<EncodedRecord>,
     planned: Vec<RegionRecord>,
     /// The answers so far, each with whether it still waits for a majority to confirm the leader.
@@ -63,7 +62,6 @@ impl Leader {
             partition,
             configs,
             now,
-            expiry: Expiry::Allowed,
             log,
             planned,
             answers,
@@ -138,7 +136,6 @@ impl Leader {
 
     fn call(&mut self, call: impl FnOnce(&mut Region, Now, &mut Outputs<Region>)) {
         let mut outputs = Vec::new();
-        self.region.note_clock(self.now, self.expiry);
         call(&mut self.region, self.now, &mut outputs);
 
         for output in outputs {
@@ -407,22 +404,11 @@ fn only_answers_that_show_a_planned_change_wait_for_it() {
 }
 
 #[test]
-fn an_expired_key_is_absent_only_after_its_deletion_commits_and_never_by_a_doubted_clock() {
+fn an_expired_key_is_absent_only_after_its_deletion_commits() {
     let mut leader = Leader::new(0, "0");
     leader.run("SET a 1 PX 10");
     leader.now.wall.0 += 10;
-    leader.expiry = Expiry::Paused;
-    leader.settle();
-    assert_eq!(
-        [
-            leader.run("GET a"),
-            leader.run("APPEND a 2"),
-            leader.run("GET a")
-        ],
-        ["1", "2", "12"]
-    );
 
-    leader.expiry = Expiry::Allowed;
     leader.send(command("GET a"));
     assert!(leader.answers.is_empty());
 

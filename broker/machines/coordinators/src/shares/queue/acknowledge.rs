@@ -1,13 +1,14 @@
 //! Ends locks: by an acknowledgement, by the end of a session, or by a timeout.
 
 use super::{Acknowledgement, AcquiredRange, Holder, Queue, Verdict};
-use crate::shares::limits::{DELAY_MAX, LOCK_CHECK_INTERVAL};
+use crate::shares::limits::{DELAY_MAX, LOCK_CHECK_INTERVAL, delay_ms_max};
 use crate::shares::unfinished::{Slot, Status};
 use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::vec::Vec;
 use core::sync::atomic::Ordering::Relaxed;
 use core::time::Duration;
+use raftline_proto::record_time::age_origin;
 use raftline_proto::shares::{Cause, Code, Failure};
 use raftline_proto::time::{Monotonic, Now, Timestamp};
 
@@ -239,6 +240,8 @@ impl Queue {
 
     fn retry(&mut self, now: Now, offset: u64, slot: Slot, delay: Option<Duration>) {
         let delay = delay.unwrap_or_else(|| self.settings.backoff_after(slot.deliveries));
+        let delay = delay.min(self.retry_delay_max(now, slot));
+
         // The wall clock is truncated to milliseconds, so one is added to avoid delivering early.
         let millis = i64::try_from(delay.as_micros().div_ceil(1000) + 1).unwrap_or(i64::MAX);
         let due = Timestamp(now.wall.0.saturating_add(millis));
@@ -248,6 +251,24 @@ impl Queue {
             Status::Delayed(due)
         };
         self.records.set(offset, Some(Slot { status, ..slot }));
+    }
+
+    /// Returns the longest delay of a locked record's retry, so that retention does not delete the record meanwhile.
+    fn retry_delay_max(&self, now: Now, slot: Slot) -> Duration {
+        let (Status::Acquired(lock), Some(retention_ms)) =
+            (slot.status, self.settings.retention_ms)
+        else {
+            return Duration::MAX;
+        };
+
+        let age_ms = now
+            .wall
+            .0
+            .saturating_sub(age_origin(lock.timestamp, now.wall).0);
+        let left_ms = delay_ms_max(retention_ms).saturating_sub(age_ms);
+
+        // An old record must not use up its attempts at once.
+        Duration::from_millis(left_ms.try_into().unwrap_or(0)).max(self.settings.lock_duration)
     }
 
     fn check(&self, verdict: Verdict) -> Result<(), Failure> {

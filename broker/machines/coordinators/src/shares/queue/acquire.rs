@@ -5,9 +5,9 @@ use super::{
 };
 use crate::shares::unfinished::{Lock, Slot, Status};
 use core::sync::atomic::Ordering::Relaxed;
-use raftline_machines::machine::Expiry;
 use raftline_proto::shares::Cause;
 use raftline_proto::time::Now;
+use raftline_shard::limits::UNFINISHED_RECORDS_MAX;
 
 /// A fetch that is being filled.
 struct Fetch {
@@ -82,15 +82,48 @@ impl Queue {
     #[must_use]
     pub fn is_ready(&self) -> bool {
         let is_readable = |batch: &Batch| batch.records.is_empty() || self.has_capacity();
-        !self.cache.reloaded.is_empty() || self.cache.ahead.front().is_some_and(is_readable)
+        let can_redeliver = !self.cache.reloaded.is_empty() && self.may_lock();
+        can_redeliver || self.cache.ahead.front().is_some_and(is_readable)
+    }
+
+    /// Returns whether new records cannot be read, mostly because of records that no consumer can finish now.
+    #[must_use]
+    pub fn is_blocked(&self) -> bool {
+        let waiting = self.records.delayed.len() + self.records.archiving.len();
+        let counted_waiting = waiting - self.uncounted();
+        let counted = self.records.slots().len() - self.uncounted();
+        let has_unread = self
+            .cache
+            .ahead
+            .iter()
+            .any(|batch| !batch.records.is_empty());
+
+        has_unread && !self.has_capacity() && counted_waiting * 2 > counted
     }
 
     fn has_capacity(&self) -> bool {
-        self.records.slots().len() < self.settings.unfinished_max
+        self.records.slots().len() - self.uncounted() < self.settings.unfinished_max
+    }
+
+    /// Returns whether one more record may be in flight. More records than that can become due at once.
+    fn may_lock(&self) -> bool {
+        self.records.acquired < self.settings.unfinished_max
+    }
+
+    /// Returns the number of records that do not count towards the group's limit. Delayed retries do count: during an
+    /// outage behind the workers, the group would otherwise use up the attempts of its whole backlog.
+    fn uncounted(&self) -> usize {
+        let total_max = usize::try_from(UNFINISHED_RECORDS_MAX).unwrap_or(usize::MAX);
+        let spare = total_max.saturating_sub(self.settings.unfinished_max);
+
+        self.records.scheduled.min(self.scheduled_max).min(spare)
     }
 
     fn acquire_reloaded(&mut self, batch: &mut Batch, fetch: &mut Fetch) {
-        while let Some(record) = batch.records.pop_front_if(|_| fetch.takes_record()) {
+        while let Some(record) = batch
+            .records
+            .pop_front_if(|_| fetch.takes_record() && self.may_lock())
+        {
             let slot = self.records.slots().get(&record.offset).copied();
             let Some(slot) = slot.filter(|slot| slot.status == Status::Available) else {
                 continue;
@@ -110,10 +143,7 @@ impl Queue {
             .pop_front_if(|_| fetch.takes_record() && self.has_capacity())
         {
             self.advance_end(record.offset + 1);
-            match record
-                .due
-                .filter(|due| *due > fetch.now.wall || self.expiry == Expiry::Paused)
-            {
+            match record.due.filter(|due| *due > fetch.now.wall) {
                 Some(due) => self.records.set(
                     record.offset,
                     Some(Slot {
@@ -141,11 +171,10 @@ impl Queue {
         let age = u128::try_from(fetch.now.wall.0.saturating_sub(timestamp.0))
             .ok()
             .filter(|_| timestamp.0 >= 0);
-        if self.expiry == Expiry::Allowed
-            && self
-                .settings
-                .age_max
-                .is_some_and(|max| age > Some(max.as_millis()))
+        if self
+            .settings
+            .age_max
+            .is_some_and(|max| age > Some(max.as_millis()))
         {
             return self.archive(offset, slot, Cause::AgeLimit);
         }
@@ -156,6 +185,7 @@ impl Queue {
             holder: fetch.holder,
             until: self.lock_deadline(fetch.now),
             serial: self.serial,
+            timestamp,
             company,
         });
         self.records.set(
