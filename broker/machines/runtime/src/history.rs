@@ -1,7 +1,7 @@
 //! The history of the cluster's logs: which were set back, deleted or recreated, and when
 //! (docs/internals/setbacks.md).
 
-use raftline_proto::ids::{Offset, PartitionIndex, Term, TopicId};
+use raftline_proto::ids::{GroupId, Offset, PartitionIndex, Term, TopicId};
 use raftline_proto::metadata::{HistoryStamp, PartitionRecord, Setback};
 use raftline_shard::image::{MetadataImage, TopicImage, Topics};
 use raftline_shard::limits::RECOVERY_TERMS;
@@ -14,6 +14,8 @@ pub struct LogHistory {
     topics: Topics,
     stamp: Option<HistoryStamp>,
     era_start: Option<HistoryStamp>,
+    /// The lowest Raft group id of any deleted topic.
+    first_deleted: Option<GroupId>,
     feature_level: u32,
     /// The partition that stores the state machine.
     own: Option<(TopicId, PartitionIndex)>,
@@ -38,6 +40,7 @@ impl LogHistory {
             topics: image.topics.clone(),
             stamp: image.stamp(),
             era_start: image.era_start(),
+            first_deleted: image.deleted_groups.iter().next().map(|(first, _)| first),
             feature_level: image.feature_level,
             own: Some((topic, partition)),
         }
@@ -53,6 +56,14 @@ impl LogHistory {
     #[must_use]
     pub const fn era_start(&self) -> Option<HistoryStamp> {
         self.era_start
+    }
+
+    /// Returns whether an earlier topic may have had the name of the state machine's topic. The metadata keeps no names
+    /// of deleted or lost topics, so any older topic that is gone counts.
+    #[must_use]
+    pub fn may_reuse_name(&self) -> bool {
+        let groups = self.first_deleted.zip(self.own());
+        self.era_start.is_some() || groups.is_some_and(|(deleted, own)| deleted < own.group)
     }
 
     /// Returns the cluster's feature level, which determines the formats that may be written.

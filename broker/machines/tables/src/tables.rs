@@ -364,9 +364,9 @@ impl Machine for Table {
             .min()
     }
 
-    /// Notes whether the table may have lost its whole log. The next leader's revision then leaps; see `lineage`.
+    /// Notes whether an empty log may have a predecessor. The first leader's revision then leaps; see `lineage`.
     fn history_changed(&mut self, _: Now, history: &LogHistory, _: &mut TableOutputs) {
-        self.lineage.may_have_predecessor = history.era_start().is_some() || history.was_linked();
+        self.lineage.may_have_predecessor = history.may_reuse_name() || history.was_linked();
         self.lineage.restored_topic = history.restored_topic();
         self.allows_bulk_deletions = history.stamp().is_some();
     }

@@ -69,6 +69,11 @@ impl ChangeBatch {
 impl EventQuery<'_> {
     pub fn in_history(&mut self) -> WatchEvents {
         let store = self.store;
+
+        // A watch from revision 1 has seen nothing of an earlier table with this name, so it can miss no change.
+        if self.from == 1 && store.has_whole_history() {
+            self.from = store.history_from();
+        }
         if self.from < store.history_from() {
             return self.compacted(store.history_from());
         }

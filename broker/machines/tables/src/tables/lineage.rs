@@ -1,4 +1,5 @@
-//! Keeps revisions, and so fencing tokens, from being issued twice after a table has lost changes.
+//! Keeps revisions, and so fencing tokens, from being issued twice after a table has lost changes or was
+//! recreated.
 //!
 //! Each summary names the table's *lineage*, which changes with every restore and unsafe recovery. The first leader of
 //! a new lineage makes the revision leap to the wall clock in microseconds. A table makes far fewer than a million
@@ -18,7 +19,7 @@ pub(super) struct Lineage {
     /// The table's id, if it was restored on its own. The cluster's id does not change then.
     pub restored_topic: Option<TopicId>,
     /// Whether a restore, a recovery of the metadata or a link's failover may have lost this table's whole log, or an
-    /// earlier table with the same name.
+    /// earlier table with the same name may have been lost or deleted.
     pub may_have_predecessor: bool,
     /// The timestamp of the last loaded record.
     pub written_at: Timestamp,

@@ -29,6 +29,8 @@ pub(super) struct TableStore {
     /// The changes of keys from revision `history_from` on, oldest first.
     history: VecDeque<Change>,
     history_from: i64,
+    /// The revision of the new, empty table. It is above 1 if the table may replace an earlier one.
+    first_revision: i64,
     history_bytes: u64,
     /// The size of a recent bulk deletion, by which the history may exceed its limit.
     grace_bytes: u64,
@@ -73,6 +75,7 @@ impl Default for TableStore {
             leased_keys: 0,
             history: VecDeque::new(),
             history_from: 1,
+            first_revision: 1,
             history_bytes: 0,
             grace_bytes: 0,
             grace_until: None,
@@ -118,6 +121,11 @@ impl TableStore {
     /// Returns the oldest revision whose changes are all in the history.
     pub const fn history_from(&self) -> i64 {
         self.history_from
+    }
+
+    /// Returns whether the history holds every change since the table was created.
+    pub const fn has_whole_history(&self) -> bool {
+        self.history_from <= self.first_revision
     }
 
     pub const fn integrity(&self) -> Integrity {
@@ -429,6 +437,10 @@ impl TableStore {
     }
 
     fn set_committed(&mut self, summary: Summary) {
+        if self.committed == Summary::default() && self.keys.is_empty() {
+            self.first_revision = summary.compacted.max(1);
+        }
+
         // The revision leapt after a recovery, so changes before the leap may be missing.
         if summary.lineage != self.committed.lineage && self.committed.lineage != 0 {
             self.history_from = self.history_from.max(summary.compacted);
