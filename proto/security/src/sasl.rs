@@ -88,6 +88,8 @@ pub enum Evidence {
     },
     /// A session token that a broker issued after an earlier login.
     Ticket(Secret),
+    /// A token from an earlier login that every broker of the cluster accepts.
+    ClusterToken(Secret),
 }
 
 impl Evidence {
@@ -129,7 +131,8 @@ impl Evidence {
         }
     }
 
-    /// Parses the value of an `Authorization` header: `Basic` (RFC 7617), `Bearer` (RFC 6750) or `Ticket`.
+    /// Parses the value of an `Authorization` header: `Basic` (RFC 7617), `Bearer` (RFC 6750), `Ticket` or
+    /// `Cluster`.
     ///
     /// # Errors
     /// Fails if the value is none of these.
@@ -144,6 +147,7 @@ impl Evidence {
                 user: None,
             }),
             "ticket" => Ok(Self::Ticket(Secret::new(rest.trim()))),
+            "cluster" => Ok(Self::ClusterToken(Secret::new(rest.trim()))),
             "basic" => {
                 let pair = STANDARD.decode(rest.trim()).or(Err(MALFORMED))?;
                 let (user, password) = text(&pair)?.split_once(':').ok_or(MALFORMED)?;

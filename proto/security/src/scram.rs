@@ -61,6 +61,32 @@ pub fn is_password(mechanism: ScramMechanism, known: &ScramCredential, password:
         .into()
 }
 
+/// Signs a message as a SCRAM client signs its exchange. The stored credential suffices to verify the proof, but only
+/// the password can create it. Runs PBKDF2.
+#[must_use]
+pub fn prove(
+    mechanism: ScramMechanism,
+    known: &ScramCredential,
+    password: &Secret,
+    message: &str,
+) -> Vec<u8> {
+    let salted = salted_password(mechanism, password, &known.salt, known.iterations);
+    client_proof(mechanism, &salted, known, message)
+}
+
+/// Returns whether the credential's password has signed the message.
+#[must_use]
+pub fn is_proof(
+    mechanism: ScramMechanism,
+    known: &ScramCredential,
+    proof: &[u8],
+    message: &str,
+) -> bool {
+    let client_key = xor(proof, &sign(mechanism, &known.stored_key, message));
+    let matches: bool = hash(mechanism, &client_key).ct_eq(&known.stored_key).into();
+    matches && proof.len() == mechanism.key_bytes()
+}
+
 /// Returns a random printable nonce without a comma.
 #[must_use]
 pub fn nonce() -> String {
@@ -166,14 +192,7 @@ impl ScramServer {
         }
 
         let transcript = format!("{},{signed}", self.transcript);
-        let client_key = xor(
-            &proof,
-            &sign(*mechanism, &credential.stored_key, &transcript),
-        );
-        if hash(*mechanism, &client_key)
-            .ct_ne(&credential.stored_key)
-            .into()
-        {
+        if !is_proof(*mechanism, credential, &proof, &transcript) {
             return Err(SaslError::WrongPassword);
         }
 
@@ -230,10 +249,7 @@ impl ScramClient {
         let credential = credential(mechanism, &salted, &salt, iterations);
         let signed = format!("c=biws,r={nonce}");
         let transcript = format!("{},{challenge},{signed}", self.bare);
-        let proof = xor(
-            &sign(mechanism, &salted, CLIENT_KEY),
-            &sign(mechanism, &credential.stored_key, &transcript),
-        );
+        let proof = client_proof(mechanism, &salted, &credential, &transcript);
 
         Ok((
             format!("{signed},p={}", STANDARD.encode(proof)),
@@ -250,6 +266,18 @@ fn attributes<'a, const N: usize>(message: &'a str, names: [&str; N]) -> Option<
         .zip(names)
         .map(|(part, name)| part.strip_prefix(name).filter(|value| !value.is_empty()));
     values.collect::<Option<Vec<_>>>()?.try_into().ok()
+}
+
+fn client_proof(
+    mechanism: ScramMechanism,
+    salted: &[u8],
+    credential: &ScramCredential,
+    message: &str,
+) -> Vec<u8> {
+    xor(
+        &sign(mechanism, salted, CLIENT_KEY),
+        &sign(mechanism, &credential.stored_key, message),
+    )
 }
 
 fn server_proof(

@@ -1,5 +1,7 @@
 //! Authentication by a SASL exchange or by the credentials in a request. All APIs share the same users.
 
+mod cluster_tokens;
+
 use super::Admission;
 use super::backoff::LoginQueues;
 use crate::audit::Outcome;
@@ -109,6 +111,21 @@ impl Logins {
     /// the signature's purpose, and only the last part may have a length that the client chooses.
     fn sign(&self, parts: &[&[u8]]) -> Vec<u8> {
         hmac::sign(&self.key, &parts.concat()).as_ref().to_vec()
+    }
+
+    /// Runs the slow hashing of a password on one of a few threads.
+    async fn hash<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, LoginError> {
+        let queued = Arc::clone(&self.hash_permits).acquire_owned();
+        let lane = timeout(LOGIN_WAIT_MAX, queued)
+            .await
+            .or(Err(LoginError::Unavailable))?;
+        self.passwords_hashed.add(1);
+
+        let hashed = tokio::task::spawn_blocking(move || (work(), lane).0);
+        hashed.await.or(Err(LoginError::Unavailable))
     }
 }
 
@@ -230,6 +247,9 @@ impl Admission {
                             .into(),
                     )
                 }),
+                Ok(Evidence::ClusterToken(token)) => {
+                    self.check_cluster_token(request, &token).await
+                }
                 Err(error) => self.attempt(request, "", async { Err(error.into()) }).await,
             }
         })
@@ -305,11 +325,11 @@ impl Admission {
             ),
         };
 
-        let judged = timeout(
-            LOGIN_WAIT_MAX,
-            self.logins.queues.run_serialized(request.ip(), judging),
-        )
-        .await;
+        let judged = self
+            .logins
+            .queues
+            .run_serialized(request.ip(), judging)
+            .await;
         let judged = judged.unwrap_or(Err((LoginError::Unavailable, Duration::ZERO)));
         attempt.failure = judged.as_ref().err().map(|(error, _)| error.to_string());
         drop(attempt);
@@ -331,14 +351,10 @@ impl Admission {
         ]);
 
         if !logins.verified.lock().contains(&digest) {
-            let lane = Arc::clone(&logins.hash_permits).acquire_owned().await;
-            logins.passwords_hashed.add(1);
             let mechanism = known.key.1;
             let credential = known.credential.clone();
-            let hashed = tokio::task::spawn_blocking(move || {
-                (scram::is_password(mechanism, &credential, &password), lane).0
-            });
-            if !hashed.await.or(Err(LoginError::Unavailable))? {
+            let matches = move || scram::is_password(mechanism, &credential, &password);
+            if !logins.hash(matches).await? {
                 return Err(SaslError::WrongPassword.into());
             }
 
