@@ -25,7 +25,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use raftline_engine::threads::handle::Shards;
 use raftline_executor::payload::OutReply;
-use raftline_proto::ids::{GroupId, NodeId, PartitionIndex};
+use raftline_proto::ids::{GroupId, NodeId, Offset, PartitionIndex};
 use raftline_proto::transactions::Isolation;
 use raftline_services::broker::Broker;
 use raftline_services::inquiry::documents::{BrokerConfig, ReplicaLogState};
@@ -124,6 +124,17 @@ impl Inspection {
                 Inquiry::DeleteRecords { topic, ends } => {
                     (json_text(&self.delete_here(&topic, ends).await), Vec::new())
                 }
+                Inquiry::Compact { group, below } => {
+                    let progress = self
+                        .broker
+                        .replicas
+                        .compact_own(GroupId(group), Offset(below));
+                    (json_text(&progress.await), Vec::new())
+                }
+                Inquiry::Followers { group, through } => {
+                    let followers = self.broker.replicas.own_followers(GroupId(group), through);
+                    (json_text(&followers.await), Vec::new())
+                }
                 Inquiry::Links(link) => {
                     (json_text(&self.links.summary(link.as_deref())), Vec::new())
                 }
@@ -178,6 +189,10 @@ impl Inspection {
                             .scrub_state(GroupId(group), assignment)
                             .await,
                     ),
+                    Vec::new(),
+                ),
+                Inquiry::Serves { group, end } => (
+                    json_text(&self.copy_checks.serves(GroupId(group), Offset(end)).await),
                     Vec::new(),
                 ),
                 Inquiry::Copy(group) => (

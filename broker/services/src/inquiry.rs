@@ -39,6 +39,11 @@ pub enum Inquiry {
         group: u64,
         assignment: u64,
     },
+    /// Asks whether the broker's state machine has loaded the records below `end`, and serves. The answer is a `bool`.
+    Serves {
+        group: u64,
+        end: u64,
+    },
     /// Asks for the state of the broker's replica of this Raft group. The answer is a `CopyState`.
     Copy(u64),
     /// Asks the controller whether a partition may be forcibly recovered from one replica (unsafe recovery). The answer
@@ -94,6 +99,18 @@ pub enum Inquiry {
     DeleteRecords {
         topic: String,
         ends: Vec<(u64, u64)>,
+    },
+    /// Asks a replica for its `CompactionProgress`, or null. A leader also starts a compaction, unless one has reached
+    /// the offset `below`.
+    Compact {
+        group: u64,
+        below: u64,
+    },
+    /// Asks a leader which followers have its log through an index, by default its commit index. The answer is an
+    /// `Acknowledgements`, or null.
+    Followers {
+        group: u64,
+        through: Option<u64>,
     },
 }
 
@@ -176,6 +193,9 @@ impl Inquiry {
             | Self::Writable(_)
             | Self::Restore(_)
             | Self::Scrub { .. }
+            | Self::Serves { .. }
+            | Self::Compact { .. }
+            | Self::Followers { .. }
             | Self::Copy(_) => INQUIRY_WAIT,
         }
     }

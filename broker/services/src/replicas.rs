@@ -2,6 +2,9 @@
 
 pub use raftline_executor::readmission::WaitingLog;
 
+pub mod compaction;
+pub mod followers;
+
 use super::forward::Forwarder;
 use super::local_node::LocalNode;
 use crate::limits;

@@ -8,7 +8,9 @@ mod examples {
     pub mod service_registry;
 }
 mod bindings;
+mod clock_steps;
 mod commands;
+mod etcd_listener;
 mod failover;
 mod feature_level;
 mod keys;

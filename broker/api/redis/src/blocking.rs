@@ -6,7 +6,6 @@ use crate::input::ClientInput;
 use crate::limits::FEED_RETRY_PAUSE;
 use crate::output::Closed;
 use crate::session::{Refusal, Session};
-use raftline_proto::resp::parse_integer;
 use raftline_proto::resp::reply::ReplyWriter;
 use raftline_proto::resp::request::split_command;
 use raftline_services::tables::feeds::BlockedCommand;
@@ -148,30 +147,5 @@ impl Session {
 
             self.send_messages().await?;
         }
-    }
-
-    /// Answers `WAIT` and `WAITAOF` with the number of followers. An acknowledged write survives a failover to any of
-    /// them, so there is nothing to wait for.
-    pub fn answer_wait(&self, arguments: &[&[u8]], out: &mut ReplyWriter) -> Result<(), Refusal> {
-        let numbers: Option<Vec<_>> = arguments
-            .iter()
-            .map(|argument| parse_integer(argument))
-            .collect();
-        let numbers = numbers.ok_or("ERR value is not an integer or out of range")?;
-        if numbers.last().is_some_and(|timeout| *timeout < 0) {
-            return Err("ERR timeout is negative".into());
-        }
-
-        // `WAITAOF` first reports whether the leader has fsynced.
-        if numbers.len() == 3 {
-            out.array(2);
-            out.flag(true);
-        }
-
-        let replicas = self
-            .existing_table()
-            .map_or(1, |table| table.topic.replication());
-        out.count(replicas.saturating_sub(1));
-        Ok(())
     }
 }

@@ -5,8 +5,8 @@
 //! In reading order: this file (the listener), `connection`, `input`, `input_memory` and `output` (the socket),
 //! `session` (a connection's
 //! pipeline), `transaction`, `local_commands` (the table of the commands that need no region), `login`, `introspection`
-//! and `cluster`; then `databases`, `scripts`, `blocking`, `subscriptions`, `subscription_memory`, `notifications` and
-//! `tracking`.
+//! and `cluster`; then `databases`, `scripts`, `blocking`, `subscriptions`, `subscription_memory`, `notifications`,
+//! `tracking` and `followers`.
 //! Monitoring is in `clients`, `client_commands`, `statistics`, `slow_log` and `info`.
 //! The data commands are in `raftline_tables::redis::commands`.
 
@@ -16,6 +16,7 @@ mod clients;
 mod cluster;
 mod connection;
 mod databases;
+mod followers;
 mod info;
 mod input;
 mod input_memory;

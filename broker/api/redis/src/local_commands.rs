@@ -1,5 +1,6 @@
 //! The commands that a broker answers without a region.
 
+use crate::input::ClientInput;
 use crate::limits::CLIENT_NAME_BYTES_MAX;
 use crate::notifications::KEYSPACE_EVENTS;
 use crate::output::Closed;
@@ -67,6 +68,7 @@ impl Session {
         (name, arity): LocalCommand,
         encoded: &[u8],
         args: &[&[u8]],
+        input: &mut ClientInput,
     ) -> Result<Result<(), Refusal>, Closed> {
         if !has_arity(arity, args.len()) {
             return Ok(Err(wrong_arity(name)));
@@ -114,13 +116,15 @@ impl Session {
                             | "config"
                             | "slowlog"
                             | "latency"
+                            | "wait"
+                            | "waitaof"
                     )
                 {
                     self.flush().await?;
                 }
 
                 let mut out = ReplyWriter::new(self.pipeline.protocol);
-                if let Err(refusal) = self.answer(name, args, &mut out).await {
+                if let Err(refusal) = self.answer(name, args, input, &mut out).await {
                     out.error(&refusal);
                 }
 
@@ -169,6 +173,7 @@ impl Session {
         &mut self,
         name: &str,
         args: &[&[u8]],
+        input: &mut ClientInput,
         out: &mut ReplyWriter,
     ) -> Result<(), Refusal> {
         match (name, &args[1..]) {
@@ -179,7 +184,7 @@ impl Session {
             }
             ("ping", []) => out.status("PONG"),
             ("ping" | "echo", [text]) => out.bulk(text),
-            ("wait" | "waitaof", arguments) => self.answer_wait(arguments, out)?,
+            ("wait" | "waitaof", arguments) => self.answer_wait(arguments, input, out).await?,
             ("time", _) => {
                 let millis = self.listener.broker.clock.now().wall.get();
                 out.strings(

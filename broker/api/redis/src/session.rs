@@ -155,7 +155,7 @@ impl Session {
                 None => self.handle_data(command, encoded, args).await,
             }
         } else if let Some(command) = local_commands::find(name) {
-            Box::pin(self.handle_local(command, encoded, args)).await?
+            Box::pin(self.handle_local(command, encoded, args, input)).await?
         } else if [&b"post"[..], b"host:"]
             .iter()
             .any(|http| name.eq_ignore_ascii_case(http))

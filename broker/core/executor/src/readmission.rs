@@ -710,6 +710,7 @@ mod tests {
             failure: None,
             has_lost_votes: false,
             is_read_only: false,
+            compacted_below: Offset::ZERO,
             oldest_transaction: None,
         };
 

@@ -108,8 +108,8 @@ pub(crate) struct Group {
     recovery_wait_end: Option<Monotonic>,
     /// The end of the log that the last restore or unsafe recovery kept, if there was one.
     pub kept_end: Option<Offset>,
-    /// Set while the replicas that will remain after a reassignment still have to be checked for corruption. Until
-    /// then, the leader does not change the membership.
+    /// Set while the replicas that a reassignment relies on still have to be checked. Until then, the leader removes no
+    /// replica.
     copy_check: Option<Box<PendingCopyCheck>>,
     /// The term in which this replica, as the leader, told the controller that the partition's reassignment is
     /// complete.
@@ -186,6 +186,11 @@ pub(crate) struct WriteAdmission {
     pub draining: bool,
     /// True until the shard has the metadata that was committed before the broker's start.
     pub has_stale_metadata: bool,
+    /// False while a topic's configs may be outdated, so that retention and compaction must wait.
+    pub may_clean_up: bool,
+    /// Whether the partitions that this shard leads have [`ShardConfig::producers_max`] idempotent producers.
+    pub has_too_many_producers: bool,
+    pub feature_level: u32,
 }
 
 /// The reason why a replica cannot start after its log was replayed.
@@ -746,6 +751,7 @@ impl Group {
             failure,
             has_lost_votes,
             is_read_only: false,
+            compacted_below: Offset::ZERO,
         };
 
         match &self.stage {
@@ -782,6 +788,7 @@ impl Group {
                 failure: None,
                 has_lost_votes,
                 is_read_only: false,
+                compacted_below: Offset::ZERO,
             },
         }
     }

@@ -228,7 +228,8 @@ impl GroupKind {
             Self::Controller(controller) => {
                 controller.propose_first_records(context);
                 controller.maintain_voters(context);
-                controller.replicate_internal_topics(context);
+                controller.follow_topic_changes(context);
+                controller.add_default_replicas(context);
                 controller.unblock_rebuilds(context);
                 controller.balance_leaders(context);
                 controller.snapshot_if_due(context);
@@ -312,7 +313,9 @@ impl GroupKind {
     pub fn has_writers(&self) -> bool {
         match self {
             Self::Partition(partition) => partition.parked_writes() > 0,
-            Self::Controller(controller) => !controller.parked.is_empty(),
+            Self::Controller(controller) => {
+                !controller.parked.is_empty() || !controller.waiting.is_empty()
+            }
         }
     }
 
@@ -346,6 +349,7 @@ impl GroupKind {
         if let Self::Partition(partition) = self {
             description.oldest_transaction = partition.transactions.oldest_open();
             description.is_read_only = partition.settings.is_read_only;
+            description.compacted_below = partition.compaction.completed_below();
             for follower in &mut description.followers {
                 follower.bytes_per_second = partition.catch_up.bytes_per_second(follower.node);
             }
@@ -366,7 +370,9 @@ impl GroupKind {
         match self {
             Self::Partition(partition) => partition.footprint(),
             Self::Controller(controller) => {
-                controller.parked.footprint() + controller.unconfirmed.footprint()
+                controller.parked.footprint()
+                    + controller.unconfirmed.footprint()
+                    + controller.waiting.len()
             }
         }
     }

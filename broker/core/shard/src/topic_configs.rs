@@ -15,6 +15,7 @@ pub mod defaults;
 pub mod links;
 pub mod machines;
 pub mod notifications;
+pub mod options;
 pub mod regions;
 pub mod table;
 pub mod tables;
@@ -116,6 +117,12 @@ impl ConfigKey {
     /// Returns this config's default for a topic with the given other `configs` and number of `replicas`.
     #[must_use]
     pub fn default_for(&self, configs: &BTreeMap<String, String>, replicas: usize) -> String {
+        if self.name == MAX_COMPACTION_LAG_MS.name
+            && let Some(lag_ms) = tables::default_compaction_lag_ms_max(configs)
+        {
+            return lag_ms.to_string();
+        }
+
         match self.default {
             ConfigDefault::Value(value) => value.to_owned(),
             ConfigDefault::ReplicasAwaited => {
@@ -380,6 +387,7 @@ pub struct Settings {
     pub delete_retention_ms: i64,
     /// Whether the topic is the log of an application's state machine.
     pub is_machine_log: bool,
+    pub is_table: bool,
     /// The value of `raftline.validate.compressed`.
     pub validates_compressed: bool,
     /// The value of `raftline.read.only`.
@@ -451,8 +459,13 @@ impl Settings {
             cleanup,
             dirty_ratio_millionths: MIN_CLEANABLE_DIRTY_RATIO.millionths(configs),
             compaction_lag_ms_min: value(&MIN_COMPACTION_LAG_MS),
-            compaction_lag_ms_max: Some(value(&MAX_COMPACTION_LAG_MS)).filter(|ms| *ms < i64::MAX),
+            compaction_lag_ms_max: effective(&MAX_COMPACTION_LAG_MS, configs, 1)
+                .trim()
+                .parse()
+                .ok()
+                .filter(|ms| (1..i64::MAX).contains(ms)),
             delete_retention_ms: value(&DELETE_RETENTION_MS),
+            is_table: tables::is_table(configs),
             is_machine_log: machines::machine_of(configs).is_some(),
             validates_compressed: validates_compressed(configs),
             is_read_only: links::is_read_only(configs),
@@ -553,17 +566,16 @@ pub fn valid_timestamp_range(
     configs: &BTreeMap<String, String>,
     now: Timestamp,
 ) -> Option<(Timestamp, Timestamp)> {
-    let is_set = |key: &ConfigKey| configs.contains_key(key.name);
-    if !is_set(&MESSAGE_TIMESTAMP_AFTER_MAX_MS) && !is_set(&MESSAGE_TIMESTAMP_BEFORE_MAX_MS) {
-        return None;
-    }
-
     let ms = |key: &ConfigKey| key.integer(configs).unwrap_or(i64::MAX);
     let before = ms(&MESSAGE_TIMESTAMP_BEFORE_MAX_MS);
     let after = ms(&MESSAGE_TIMESTAMP_AFTER_MAX_MS);
     let is_bounded = before < i64::MAX || after < i64::MAX;
     let bounds = (
-        Timestamp(now.get().saturating_sub(before)),
+        Timestamp(if before < i64::MAX {
+            now.get().saturating_sub(before)
+        } else {
+            i64::MIN
+        }),
         Timestamp(now.get().saturating_add(after)),
     );
     (is_bounded && timestamp_type(configs) == TimestampType::CreateTime).then_some(bounds)

@@ -399,6 +399,7 @@ fn description(end: Offset) -> ReplicaDescription {
         failure: None,
         has_lost_votes: false,
         is_read_only: false,
+        compacted_below: Offset::ZERO,
         oldest_transaction: None,
     }
 }

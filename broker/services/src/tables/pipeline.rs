@@ -23,7 +23,7 @@ use raftline_proto::resp::script::ScriptDigest;
 use raftline_proto::resp::slots::slot_of;
 use raftline_proto::time::Monotonic;
 use raftline_shard::image::TopicImage;
-use raftline_shard::limits::REDIS_EXTENSIONS_LEVEL;
+use raftline_shard::limits::{REDIS_EXTENSIONS_LEVEL, REGIONS_MAX};
 use raftline_shard::topic_configs::regions::{RegionMap, RegionSlots};
 use raftline_shard::topic_configs::tables::{TableKind, disconnects_at_failover};
 use raftline_shard::upgrade_hint::upgrade_hint;
@@ -66,7 +66,11 @@ pub struct Pipeline {
     memory: ReplyMemory,
     /// The bytes that executed steps have logged beyond their own size, and that no quota has counted yet.
     amplified_bytes: usize,
+    /// A bit for each region to which the client has ever sent a write.
+    written_regions: u128,
 }
+
+const _: () = assert!(REGIONS_MAX <= 128);
 
 /// The source of the memory for a client's replies, and the shares of the client's user.
 pub(super) struct ReplyMemory {
@@ -202,6 +206,7 @@ impl Pipeline {
                 guess: TABLE_SMALL_GUESS_BYTES,
             },
             amplified_bytes: 0,
+            written_regions: 0,
         }
     }
 
@@ -218,6 +223,21 @@ impl Pipeline {
     /// logs the whole string.
     pub fn take_amplified_bytes(&mut self) -> usize {
         std::mem::take(&mut self.amplified_bytes)
+    }
+
+    /// Returns the regions to which the client has sent writes, or the first region if there are none.
+    pub fn written_regions<'a>(&self, table: &'a RedisTable) -> Vec<&'a PartitionRecord> {
+        let mut written = Vec::new();
+        for (index, partition) in (0..u128::BITS).zip(&table.topic.partitions) {
+            if self.written_regions & (1 << index) != 0 {
+                written.push(partition);
+            }
+        }
+
+        if written.is_empty() {
+            written.push(table.partition(CHANNELS_PARTITION));
+        }
+        written
     }
 
     /// Adds a command or transaction, which is the concatenation of `parts`.
@@ -453,6 +473,10 @@ impl Tables {
     ) {
         let answered = match pipeline.steps.front() {
             Some(Step::Waiting(range, route)) if route.concerns_all_keys && table.is_sharded => {
+                if route.needs_leader {
+                    pipeline.written_regions = u128::MAX;
+                }
+
                 let command = (&pipeline.encoded[range.clone()], *route, pipeline.protocol);
                 let reply =
                     Box::pin(self.ask_all_regions(table, command, scope, &pipeline.memory)).await;
@@ -462,6 +486,9 @@ impl Tables {
             _ => {
                 let table = &**table;
                 let mut requests = pipeline.requests(table);
+                for (partition, (commands, _)) in &requests {
+                    pipeline.written_regions |= u128::from(commands.needs_leader) << partition.0;
+                }
 
                 if let Some(tracker) = &mut pipeline.tracker {
                     for (partition, (commands, _)) in &mut requests {

@@ -146,11 +146,13 @@ fn a_failover_keeps_waiters_and_scripts_and_disconnects_subscribers() {
 
 #[test]
 fn without_a_majority_a_script_is_disconnected_and_other_commands_follow_the_setting() {
-    for setting in ["error", "disconnect"] {
+    for setting in ["error", "default"] {
         let (mut three, [leader, second, third]) = cluster();
-        three.until_ok(&words(&format!(
-            "topic alter redis -c raftline.table.redis.failover={setting}"
-        )));
+        if setting == "error" {
+            three.until_ok(&words(
+                "topic alter redis -c raftline.table.redis.failover=error",
+            ));
+        }
         three.kill(second);
         three.kill(third);
 
@@ -170,6 +172,22 @@ fn without_a_majority_a_script_is_disconnected_and_other_commands_follow_the_set
             "{reply}"
         );
     }
+}
+
+#[test]
+fn wait_counts_only_the_followers_that_have_the_write() {
+    let (mut three, [_, second, third]) = steady_cluster();
+    let mut client = Connection::open(&three.data_dir(second), "SET a 1\nWAIT 2 0");
+    assert_eq!([client.reply(), client.reply()], ["OK", "2"]);
+
+    three.kill(third);
+    client.send("SET a 2\nWAIT 2 100\nWAITAOF 1 2 100\nMULTI\nWAIT 2 0\nEXEC");
+    let replies = [(); 6].map(|()| client.reply());
+    assert_eq!(replies, ["OK", "1", "1 1", "OK", "QUEUED", "1"]);
+
+    client.send("WAIT 2 0");
+    three.start_one(third, &[]);
+    assert_eq!(client.reply(), "2");
 }
 
 #[test]

@@ -166,6 +166,11 @@ impl TableCall {
         })
     }
 
+    /// Returns the name of the table.
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
     /// Checks the login, the binding and the permissions again, because they can change while a stream is open.
     pub fn reauthorize(&self) -> Result<(), Status> {
         if self

@@ -1,6 +1,6 @@
 //! The parts of the `Cluster`, `Maintenance` and `Auth` services that etcd's clients use on their own.
 
-use super::call::{DESCRIBE, TableCall, broker_header};
+use super::call::{DESCRIBE, TableCall, WRITE, broker_header};
 use super::{EtcdService, errors, transfer};
 use crate::ReplyStream;
 use crate::middleware::context;
@@ -16,9 +16,11 @@ use raftline_proto::etcdserverpb::{
     MemberListRequest, MemberListResponse, SnapshotRequest, SnapshotResponse, StatusRequest,
     StatusResponse, TableChunk,
 };
+use raftline_security::Secret;
 use raftline_services::admission::logins::LoginError;
 use raftline_services::admission::permissions::RequiredPermission;
 use raftline_services::inquiry::Inquiry;
+use raftline_services::replicas::compaction::CompactionError;
 use raftline_services::request::RequestContext;
 use tonic::{Code, Request, Response, Status};
 
@@ -122,11 +124,27 @@ impl Maintenance for EtcdService {
         }))
     }
 
+    /// Compacts the table's log on every running replica, so that it holds no overwritten or deleted value.
     async fn defragment(
         &self,
         request: Request<DefragmentRequest>,
     ) -> Result<Response<DefragmentResponse>, Status> {
-        let (call, _) = TableCall::open(&self.0, request, DESCRIBE).await?;
+        let (call, _) = TableCall::open(&self.0, request, WRITE).await?;
+
+        // After this read, a replica has committed every write that was acknowledged before the call.
+        call.usage(true).await?;
+
+        let compaction = async {
+            let compacted = self.0.replicas.compact_table(call.name()).await;
+            compacted.map_err(|error| match error {
+                CompactionError::LongHistory | CompactionError::OlderBroker(_) => {
+                    Status::failed_precondition(error.to_string())
+                }
+                CompactionError::Unfinished => Status::deadline_exceeded(error.to_string()),
+            })
+        };
+        call.while_usable(compaction).await?;
+
         Ok(Response::new(DefragmentResponse {
             header: call.header(0),
         }))
@@ -148,8 +166,7 @@ impl Auth for EtcdService {
         }))
     }
 
-    /// Checks a password. The token is the user name and password in the form of HTTP Basic authentication, because
-    /// clients send one token to all brokers, and the brokers share no secret that could sign it.
+    /// Checks a password, and returns an expiring token that every broker accepts.
     async fn authenticate(
         &self,
         request: Request<AuthenticateRequest>,
@@ -170,17 +187,20 @@ impl Auth for EtcdService {
         };
 
         let AuthenticateRequest { name, password } = request.get_ref();
-        let token = format!("Basic {}", STANDARD.encode(format!("{name}:{password}")));
-        match identity
-            .identify(
-                &self.0,
-                &mut context,
-                RequiredPermission::ByName,
-                Some(token.as_bytes()),
-            )
-            .await
-        {
-            Ok(_) => Ok(Response::new(AuthenticateResponse {
+        let basic = format!("Basic {}", STANDARD.encode(format!("{name}:{password}")));
+        let issue = async {
+            let header = Some(basic.as_bytes());
+            let login = identity
+                .identify(&self.0, &mut context, RequiredPermission::ByName, header)
+                .await?
+                .ok_or(LoginError::WrongPassword)?;
+
+            let password = Secret::new(password.as_str());
+            self.0.admission.cluster_token(&login, password).await
+        };
+
+        match issue.await {
+            Ok(token) => Ok(Response::new(AuthenticateResponse {
                 header: Some(broker_header(&self.0)),
                 token,
             })),

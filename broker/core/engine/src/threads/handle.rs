@@ -457,6 +457,7 @@ fn route(event: &Event<Payload>) -> Route {
         }
         | Event::CompleteFetch { group, .. }
         | Event::DeleteRecords { group, .. }
+        | Event::Compact { group, .. }
         | Event::Surveyed { group, .. }
         | Event::Repaired { group, .. }
         | Event::Sealed { group, .. }
@@ -497,6 +498,7 @@ fn weigh(event: &Event<Payload>) -> (Class, usize) {
         | Event::Barrier { .. }
         | Event::ReadSnapshot { .. }
         | Event::DeleteRecords { .. }
+        | Event::Compact { .. }
         | Event::ControllerCommand { .. }
         | Event::Describe { .. }
         | Event::Transfer { .. } => (Class::Client, 0),

@@ -10,14 +10,17 @@ use super::producer_snapshots::refers_only_to_earlier_entries;
 use super::producers::SnapshotPosition;
 use super::record_ages::RecordAges;
 use super::tombstone_horizon::TombstoneHorizon;
+use super::tombstone_times::TombstoneTimes;
 use crate::deadlines::earliest;
 use crate::group::Group;
 use crate::group::context::Context;
 use crate::group::tail::{TailBody, TailEntry};
+use crate::limits::TOMBSTONE_TIMES_LEVEL;
 use crate::topic_configs::RATIO_ONE;
-use crate::types::{CompactionFacts, CompactionRule, Effect, ShardAlarm};
+use crate::types::{CompactionFacts, CompactionRule, DiskSpace, Effect, ShardAlarm};
+use alloc::sync::Arc;
 use core::time::Duration;
-use raftline_proto::command::Command;
+use raftline_proto::command::{Command, CompactionPoint};
 use raftline_proto::entry::{BatchInfo, EntryBody};
 use raftline_proto::ids::{EntryId, Index, Offset};
 use raftline_proto::record_time::age_origin;
@@ -34,9 +37,9 @@ pub(crate) struct Compaction {
     /// The delay that was used after the latest failed compaction job. A success resets it to `None`.
     waited: Option<Duration>,
     /// The log position up to which each compaction command compacts, with the time at which the command committed on
-    /// this replica. Tombstones below a position may be removed once that time is `delete.retention.ms` ago. A restart
-    /// resets these times, which only delays the removal.
+    /// this replica. Tombstones below a position may be removed once that time is `delete.retention.ms` ago.
     points: Marks,
+    times: TombstoneTimes,
     ages: RecordAges,
     horizon: TombstoneHorizon,
     /// The partition's `committed_bytes` when the leader last checked whether to compact.
@@ -175,6 +178,7 @@ impl Partition {
                 end_offset,
                 tombstones_before,
                 start_offset,
+                ref points,
             } => {
                 if through >= index || end_offset > base_offset || tombstones_before > end_offset {
                     ignored_command(context);
@@ -188,6 +192,7 @@ impl Partition {
                 let age = millis(self.settings.delete_retention_ms);
 
                 self.machine_snapshots.compacted(through);
+                self.compaction.times = TombstoneTimes(Arc::clone(points));
                 self.compaction.ordered(
                     CompactionOrder { rule, end_offset },
                     context.now().monotonic,
@@ -212,6 +217,7 @@ impl Partition {
                 );
             }
             Command::Producers { .. } => ignored_command(context),
+            Command::ForgetProducers { through } => self.producers.sweep_committed(index, through),
             Command::MachineSnapshot { part, is_last, .. } => {
                 self.machine_snapshots.committed(id, part, is_last);
             }
@@ -383,13 +389,9 @@ impl Partition {
             .compaction
             .horizon
             .advance(held, now.monotonic, &context.config().timings);
-        let Some((through, command)) = next_compaction(
-            self,
-            (facts, is_demanded),
-            (here, held),
-            (tail.start_offset(), context.admission().disk),
-            now,
-        ) else {
+        let Some((through, command)) =
+            next_compaction(self, (facts, is_demanded), (here, held), context)
+        else {
             self.compaction.again = match self.uploads.delays_compaction(now.monotonic) {
                 true => Some(soon),
                 false => next_check(self, facts, here, now).map(|at| at.max(soon)),
@@ -416,13 +418,14 @@ fn ignored_command<P>(context: &mut Context<'_, '_, P>) {
 
 /// Returns the index through which to compact and the command to propose, if a compaction is needed. `held` is the last
 /// entry that no replica can lose unnoticed.
-fn next_compaction(
+fn next_compaction<P>(
     partition: &mut Partition,
     (facts, is_demanded): (&CompactionFacts, bool),
     (here, held): (Mark, Index),
-    (start_offset, disk): (Offset, crate::types::DiskSpace),
-    now: Now,
+    context: &Context<'_, '_, P>,
 ) -> Option<(Index, Command)> {
+    let now = context.now();
+    let disk = context.admission().disk;
     let Partition {
         settings,
         compaction,
@@ -447,7 +450,11 @@ fn next_compaction(
     // Kafka compacts a segment once it is full or has reached `segment.ms`.
     let fills_segment = facts.dirty_bytes >= settings.segment_bytes.min(DIRTY_BYTES_MIN)
         || age_ms >= Some(settings.segment_ms);
-    let dirty = fills_segment && dirty_share >= u128::from(settings.dirty_ratio_millionths) * bytes;
+
+    // A full disk accepts no records, so the uncompacted part would never reach the dirty ratio.
+    let is_disk_full = disk != DiskSpace::Enough;
+    let reaches_ratio = dirty_share >= u128::from(settings.dirty_ratio_millionths) * bytes;
+    let dirty = fills_segment && (reaches_ratio || is_disk_full);
 
     let urgent_lag_ms = if is_demanded {
         Some(0)
@@ -476,8 +483,21 @@ fn next_compaction(
 
     let age = millis(settings.delete_retention_ms);
     let old = compaction.points.older(age, now.monotonic, held);
+
+    let has_wall_time = context.admission().feature_level >= TOMBSTONE_TIMES_LEVEL
+        && context
+            .peers()
+            .is_clock_trusted(context.node(), now, &context.config().timings);
+    let expired_by_log = if has_wall_time {
+        compaction
+            .times
+            .expired_below(settings.delete_retention_ms, now.wall, held)
+    } else {
+        Offset::ZERO
+    };
     let tombstones_before = old
         .map_or(Offset::ZERO, |mark| mark.end_offset)
+        .max(expired_by_log)
         .min(last_record(here))
         .max(last.rule.tombstones_before);
 
@@ -486,20 +506,31 @@ fn next_compaction(
         .points
         .forget(|point| old.is_some_and(|old| point.index < old.index));
 
-    if forward.is_none() && tombstones_before == last.rule.tombstones_before {
-        return None;
-    }
-
     let (through, end_offset) = forward.map_or((last.rule.through, last.end_offset), |mark| {
         (mark.index, mark.end_offset)
     });
+
+    // An earlier compaction lacks a time if it preceded the feature level, or if the clock was not trusted.
+    let lacks_time = end_offset > tombstones_before && !compaction.times.covers(end_offset);
+    let point = (has_wall_time && lacks_time).then_some(CompactionPoint {
+        through,
+        end_offset,
+        at: now.wall,
+    });
+    if forward.is_none() && point.is_none() && tombstones_before == last.rule.tombstones_before {
+        return None;
+    }
+
     Some((
         through,
         Command::Compact {
             through,
             end_offset,
             tombstones_before,
-            start_offset,
+            start_offset: context.tail().start_offset(),
+            points: compaction
+                .times
+                .next(point, tombstones_before, settings.delete_retention_ms),
         },
     ))
 }
@@ -542,15 +573,31 @@ fn next_check(
 
     let age = millis(settings.delete_retention_ms);
     let may_remove_more = compaction.rule().tombstones_before < last_record(here);
-    let oldest_point = compaction.points.first().filter(|_| may_remove_more);
-    let tombstones = oldest_point.map(|point| match point.at + age {
-        at if at > now.monotonic => at,
-        // A point that is old enough but still unused is waiting for the replicas.
-        _ => compaction
-            .horizon
-            .next_step(point.index)
-            .unwrap_or(now.monotonic + LAGGING_REPLICA_WAIT),
+    let timed_here = compaction
+        .points
+        .first()
+        .map(|point| (point.at + age, point.index));
+    let timed_by_log = compaction.times.0.first().map(|point| {
+        let due = point.at.get().saturating_add(settings.delete_retention_ms);
+        (
+            now.monotonic + millis(due.saturating_sub(now.wall.get())),
+            point.through,
+        )
     });
+    let oldest_point = timed_here.into_iter().chain(timed_by_log).min();
+    let tombstones = oldest_point
+        .filter(|_| may_remove_more)
+        .map(|(due, index)| {
+            if due > now.monotonic {
+                return due;
+            }
+
+            // A point that is old enough but still unused is waiting for the replicas.
+            compaction
+                .horizon
+                .next_step(index)
+                .unwrap_or(now.monotonic + LAGGING_REPLICA_WAIT)
+        });
 
     earliest([ripens, overdue, fills_segment, tombstones])
 }

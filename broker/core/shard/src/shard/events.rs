@@ -155,6 +155,11 @@ impl Shard {
                     ));
                 }
             }
+            Event::Compact { group, below } => {
+                self.with_partition(now, group, effects, |partition, context| {
+                    partition.demand_compaction(below, context);
+                });
+            }
             Event::WriteSnapshot(write) => {
                 let request = write.request;
                 let feature_level = self.image.feature_level;
@@ -213,6 +218,10 @@ impl Shard {
                 entries,
                 payload,
             } => {
+                if self.is_outdated_campaign(from, group, &message) {
+                    return;
+                }
+
                 self.observe_message(from, group, &message);
                 self.advance(now, group, effects, |replica, turn| {
                     replica.message(from, message, entries, payload, turn);

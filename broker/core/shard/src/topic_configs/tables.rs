@@ -92,7 +92,7 @@ pub fn region_bytes(configs: &Configs) -> u64 {
 pub fn disconnects_at_failover(configs: &Configs) -> bool {
     configs
         .get(RAFTLINE_TABLE_REDIS_FAILOVER.name)
-        .is_some_and(|word| word.trim() == "disconnect")
+        .is_none_or(|word| word.trim() != "error")
 }
 
 /// Returns the size limit of a table's contents.
@@ -102,6 +102,19 @@ pub fn quota_bytes(configs: &Configs) -> u64 {
         .integer(configs)
         .unwrap_or_default()
         .unsigned_abs()
+}
+
+/// The default of a table's `min.compaction.lag.ms`: the history that its log keeps for watches and for its change feed.
+pub const HISTORY_MS: i64 = 300_000;
+
+/// The default of a table's `max.compaction.lag.ms`, after which overwritten and deleted values leave its log.
+const ERASURE_MS: i64 = 3_600_000;
+
+/// Returns the default of `max.compaction.lag.ms` if the topic is a table.
+pub(super) fn default_compaction_lag_ms_max(configs: &Configs) -> Option<i64> {
+    TableKind::of(configs)?;
+    let lag_ms_min = MIN_COMPACTION_LAG_MS.integer(configs).unwrap_or_default();
+    Some(ERASURE_MS.max(lag_ms_min))
 }
 
 /// Returns the configs that a new topic is stored with. A table gets its required configs, and keeps five minutes of
@@ -150,7 +163,7 @@ pub(crate) fn completed(
 
     for (key, value) in required()
         .into_iter()
-        .chain([(MIN_COMPACTION_LAG_MS, "300000".to_owned())])
+        .chain([(MIN_COMPACTION_LAG_MS, HISTORY_MS.to_string())])
     {
         configs.entry(key.name.to_owned()).or_insert(value);
     }
@@ -275,6 +288,23 @@ mod tests {
 
         let plain = with(Configs::new(), "raftline.table", "none");
         assert_eq!(completed(&plain, 6, 1), Ok(plain));
+    }
+
+    #[test]
+    fn a_table_is_compacted_within_an_hour_unless_its_configs_say_otherwise() {
+        let lag = |configs| crate::topic_configs::Settings::of(&configs).compaction_lag_ms_max;
+        let table = || TableKind::Redis.configs();
+
+        assert_eq!(lag(Configs::new()), None);
+        assert_eq!(lag(table()), Some(3_600_000));
+        assert_eq!(
+            lag(with(table(), "min.compaction.lag.ms", "7200000")),
+            Some(7_200_000)
+        );
+        assert_eq!(
+            lag(with(table(), "max.compaction.lag.ms", "9000000")),
+            Some(9_000_000)
+        );
     }
 
     #[test]

@@ -251,6 +251,9 @@ pub enum ProduceError {
     /// The broker has not received current metadata since its start, so the topic may have been deleted. The batch
     /// was not appended, and can be retried later.
     StaleMetadata,
+    /// The producer is new, and the partition or its leader has too many that wrote recently. The batch was not
+    /// appended, and can be retried later.
+    TooManyProducers,
     /// The disk is full. The batch was not appended, and can be retried once space is freed.
     DiskFull {
         free_bytes: u64,
@@ -428,6 +431,8 @@ pub struct ReplicaDescription {
     pub has_lost_votes: bool,
     /// Whether the replica has applied its topic's `raftline.read.only`.
     pub is_read_only: bool,
+    /// The offset below which this replica has compacted its log, or zero while a compaction is under way.
+    pub compacted_below: Offset,
 }
 
 impl ReplicaDescription {

@@ -81,6 +81,9 @@ pub enum Event<P> {
         /// When to stop waiting for the commit.
         deadline: Monotonic,
     },
+    /// A client's request to compact a partition now, whatever its configs say. It has no effect on a follower, or if a
+    /// compaction through the offset `below` was already ordered. It has no reply, and may have to be repeated.
+    Compact { group: GroupId, below: Offset },
     /// A state machine's request to append a part of its snapshot. Answered with [`Reply::Produced`].
     ///
     /// [`Reply::Produced`]: super::Reply::Produced
