@@ -1,11 +1,13 @@
 //! Limits on the number of open connections. Each connection occupies one slot of a fixed-size pool.
 //!
 //! When no slot is free, the connection that has been idle for longest is closed, so abandoned connections cannot lock
-//! out new clients. Connections that have not authenticated yet have a separate pool, so they can evict only each
-//! other.
+//! out new clients.
+//!
+//! Connections that have not authenticated yet (*pending* ones) may use the slots that established connections leave
+//! free, and a reserve beyond the limit. They can evict only each other, and only a silent one.
 
 use crate::limits;
-use crate::limits::{PENDING_AGE_MIN, PENDING_CONNECTIONS};
+use crate::limits::{PENDING_RESERVE, PENDING_SILENCE_MIN};
 use crate::request::{ETCD, GRPC, HTTP};
 use parking_lot::Mutex;
 use raftline_engine::capacity::{CountedDescriptor, SharedDescriptors};
@@ -71,6 +73,7 @@ impl ListenerSlots {
 #[derive(Debug)]
 pub struct ConnectionSlots {
     established: SlotPool,
+    /// Its size is also the limit on both kinds of connections together.
     pending: SlotPool,
     descriptors: Arc<SharedDescriptors>,
     refused: Count,
@@ -94,6 +97,8 @@ pub struct ConnectionSlot {
     /// The connection limit that this connection will count against once it has authenticated. `None` after
     /// authentication.
     pending_in: Option<Arc<ConnectionSlots>>,
+    /// Whether this is a pending connection that needed none of the reserve.
+    is_spare: bool,
     _descriptor: CountedDescriptor,
 }
 
@@ -117,10 +122,10 @@ impl ConnectionSlots {
     /// Creates a pool whose connections can be evicted after `idle_min` instead of [`limits::CONNECTION_IDLE_MIN`]. A
     /// short time suits clients that reconnect without reporting an error.
     pub(crate) fn with_idle_min(count: usize, idle_min: Duration) -> Self {
-        let pending = (count / 4).clamp(*PENDING_CONNECTIONS.start(), *PENDING_CONNECTIONS.end());
+        let reserve = (count / 4).clamp(*PENDING_RESERVE.start(), *PENDING_RESERVE.end());
         Self {
             established: SlotPool::new(count, idle_min),
-            pending: SlotPool::new(pending, idle_min.min(PENDING_AGE_MIN)),
+            pending: SlotPool::new(count + reserve, idle_min.min(PENDING_SILENCE_MIN)),
             descriptors: SharedDescriptors::new(None, 0),
             refused: Count::default(),
             last_refusal: Mutex::default(),
@@ -130,19 +135,27 @@ impl ConnectionSlots {
     /// Counts a connection that needs no authentication against the connection limit, evicting an idle connection if
     /// necessary. Returns `None` if the connection must be refused.
     pub fn take(&self) -> Option<ConnectionSlot> {
-        Some(ConnectionSlot {
-            holder: self.take_from(&self.established)?,
-            pending_in: None,
-            _descriptor: self.descriptors.count_connection(),
-        })
+        let slot = self.take_established()?;
+
+        // A pending connection has borrowed the slot.
+        if self.taken() > self.pending.count {
+            drop(self.pending.evict_idlest(Duration::ZERO));
+        }
+        Some(slot)
     }
 
-    /// Counts a connection against the limit on unauthenticated connections, evicting the oldest such connection if
-    /// necessary. Returns `None` if the connection must be refused.
+    /// Counts a connection that must authenticate, evicting a silent pending one if necessary. Returns `None` if the
+    /// connection must wait.
     pub fn take_pending(self: &Arc<Self>) -> Option<ConnectionSlot> {
+        let taken = self.taken();
+        if taken >= self.pending.count {
+            drop(self.pending.evict_idlest(self.pending.idle_min)?);
+        }
+
         Some(ConnectionSlot {
-            holder: self.take_from(&self.pending)?,
+            holder: self.pending.take()?,
             pending_in: Some(Arc::clone(self)),
+            is_spare: taken < self.established.count,
             _descriptor: self.descriptors.count_connection(),
         })
     }
@@ -152,12 +165,18 @@ impl ConnectionSlots {
         self.descriptors.is_among_last(accepted)
     }
 
-    fn take_from(&self, pool: &SlotPool) -> Option<Arc<SlotState>> {
-        let holder = pool.take();
-        if holder.is_none() {
+    fn take_established(&self) -> Option<ConnectionSlot> {
+        let Some(holder) = self.established.take() else {
             self.record_refusal();
-        }
-        holder
+            return None;
+        };
+
+        Some(ConnectionSlot {
+            holder,
+            pending_in: None,
+            is_spare: false,
+            _descriptor: self.descriptors.count_connection(),
+        })
     }
 
     /// Returns the limit on established connections.
@@ -205,7 +224,7 @@ impl SlotPool {
     fn take(&self) -> Option<Arc<SlotState>> {
         let now = Instant::now();
         let free = Arc::clone(&self.free).try_acquire_owned().ok();
-        let permit = free.or_else(|| self.evict_idlest(now))?;
+        let permit = free.or_else(|| self.evict_idlest(self.idle_min))?;
         let holder = Arc::new(SlotState {
             last_active: Mutex::new(now),
             waker: Mutex::default(),
@@ -221,8 +240,8 @@ impl SlotPool {
         Some(holder)
     }
 
-    /// Evicts the connection that has been idle for longest, if that is long enough, and returns its permit.
-    fn evict_idlest(&self, now: Instant) -> Option<OwnedSemaphorePermit> {
+    /// Evicts the connection that has been idle for longest, if that is at least `idle_min`, and returns its permit.
+    fn evict_idlest(&self, idle_min: Duration) -> Option<OwnedSemaphorePermit> {
         let mut taken = self.taken.lock();
         taken.retain(|holder| holder.strong_count() > 0);
         let staying = taken
@@ -230,7 +249,7 @@ impl SlotPool {
             .filter_map(Weak::upgrade)
             .filter(|holder| !holder.is_evicted());
         let holder = staying.min_by_key(|holder| *holder.last_active.lock())?;
-        if now.duration_since(*holder.last_active.lock()) < self.idle_min {
+        if holder.last_active.lock().elapsed() < idle_min {
             return None;
         }
 
@@ -249,12 +268,14 @@ impl SlotState {
 }
 
 impl ConnectionSlot {
-    /// Records that the connection has read or written bytes, which protects it from eviction. An unauthenticated
-    /// connection gets no such protection, so a client cannot keep one open by sending a few bytes at a time.
+    /// Records that the connection has read or written bytes, which protects it from eviction.
     pub fn mark_active(&self) {
-        if self.pending_in.is_none() {
-            *self.holder.last_active.lock() = Instant::now();
-        }
+        *self.holder.last_active.lock() = Instant::now();
+    }
+
+    /// Returns whether this is a pending connection in a slot that no other client needs.
+    pub const fn is_spare(&self) -> bool {
+        self.is_spare
     }
 
     /// Moves a connection that has authenticated from the limit on unauthenticated connections to the normal connection
@@ -263,7 +284,7 @@ impl ConnectionSlot {
         let Some(slots) = &self.pending_in else {
             return true;
         };
-        slots.take().map(|slot| *self = slot).is_some()
+        slots.take_established().map(|slot| *self = slot).is_some()
     }
 
     /// Returns whether the connection must close to make way for a new one at the connection limit. If not, `context`
@@ -287,17 +308,41 @@ mod tests {
         let slots = Arc::new(ConnectionSlots::with_idle_min(1, Duration::ZERO));
         let idle = slots.take().unwrap();
         let mut pending: Vec<_> = (0..100).map(|_| slots.take_pending().unwrap()).collect();
+        let reserve = *PENDING_RESERVE.start();
         assert!(!is_evicted(&idle));
         assert_eq!(
             pending.iter().filter(|slot| !is_evicted(slot)).count(),
-            slots.pending.count
+            reserve
         );
         assert!(pending[99].promote());
         assert!(
             is_evicted(&idle),
             "an authenticated connection may replace an idle one"
         );
-        assert_eq!(slots.taken(), slots.pending.count);
+        assert_eq!(slots.taken(), reserve);
+    }
+
+    #[test]
+    fn logins_use_the_free_slots_and_further_ones_wait_for_a_silent_one() {
+        let slots = Arc::new(ConnectionSlots::new(100));
+        let mut pending: Vec<_> = std::iter::from_fn(|| slots.take_pending()).collect();
+        assert_eq!(pending.len(), 125);
+        assert_eq!(pending.iter().filter(|slot| slot.is_spare()).count(), 100);
+        assert_eq!(slots.refused(), 0);
+
+        for slot in &pending[..2] {
+            *slot.holder.last_active.lock() -= PENDING_SILENCE_MIN;
+        }
+        pending[0].mark_active();
+        pending.push(slots.take_pending().unwrap());
+        assert!(slots.take_pending().is_none());
+        assert!(!is_evicted(&pending[0]) && is_evicted(&pending[1]));
+
+        assert!(pending[0].promote());
+        assert_eq!(pending.iter().filter(|slot| is_evicted(slot)).count(), 1);
+
+        let _without_login = slots.take().unwrap();
+        assert_eq!(slots.taken(), 125);
     }
 
     #[test]

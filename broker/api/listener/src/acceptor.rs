@@ -25,8 +25,11 @@ pub struct Incoming {
     slots: Arc<ConnectionSlots>,
     /// Whether new connections start out unauthenticated, because the listener requires TLS or a login.
     starts_pending: bool,
-    /// A delay after an accept error that would recur on an immediate retry, or while few descriptors are left.
+    /// A delay after an accept error that would recur on an immediate retry, or while few descriptors or no slots are
+    /// left.
     pause: Option<Pin<Box<Sleep>>>,
+    /// A connection that waits for other logins to finish. Later ones wait in the socket's backlog.
+    waiting: Option<TcpStream>,
     /// True if the last accept failed for lack of resources.
     starved: bool,
     /// The number of connections refused since one was last accepted.
@@ -49,6 +52,7 @@ impl Incoming {
             slots: places,
             starts_pending,
             pause: None,
+            waiting: None,
             starved: false,
             refused: 0,
             grpc_only: None,
@@ -65,7 +69,8 @@ impl Incoming {
     }
 
     /// Counts a connection against the connection limit. A connection over the limit is closed at once, so that the
-    /// client notices instead of waiting. A later connection may still be accepted by evicting an idle one.
+    /// client notices instead of waiting. A later connection may still be accepted by evicting an idle one. If logins
+    /// in progress take the slots, the connection waits, because those end within the login timeout.
     fn admit(&mut self, stream: TcpStream) -> Option<Connection> {
         let place = if self.starts_pending {
             self.slots.take_pending()
@@ -73,6 +78,12 @@ impl Incoming {
             self.slots.take()
         };
         let Some(place) = place else {
+            if self.starts_pending {
+                self.waiting = Some(stream);
+                self.pause = Some(Box::pin(tokio::time::sleep(limits::ACCEPT_PAUSE)));
+                return None;
+            }
+
             if self.refused.is_multiple_of(LOG_EVERY) {
                 let from = stream
                     .peer_addr()
@@ -124,8 +135,13 @@ impl Stream for Incoming {
                 self.pause = None;
             }
 
-            match ready!(self.listener.poll_accept(context)) {
-                Ok((stream, _)) => {
+            let accepted = match self.waiting.take() {
+                Some(stream) => Ok(stream),
+                None => ready!(self.listener.poll_accept(context)).map(|(stream, _)| stream),
+            };
+
+            match accepted {
+                Ok(stream) => {
                     if std::mem::take(&mut self.starved) {
                         tracing::info!(
                             "this broker accepts new connections again: the earlier failure to \
@@ -171,7 +187,7 @@ fn is_connection_error(error: &io::Error) -> bool {
 /// A TCP connection that counts against its listener's connection limit until it is closed.
 pub struct Connection {
     stream: TcpStream,
-    slot: ConnectionSlot,
+    pub(crate) slot: ConnectionSlot,
     /// The state of the check that the connection starts with the HTTP/2 preface. `None` if there is no check, or the
     /// whole preface has arrived.
     preface: Option<Preface>,
@@ -353,6 +369,24 @@ mod tests {
     use super::*;
     use tokio::io::AsyncReadExt;
     use tokio_stream::StreamExt;
+
+    #[tokio::test]
+    async fn a_connection_waits_for_a_login_to_end() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        let slots = Arc::new(ConnectionSlots::new(1));
+        let mut incoming = Incoming::new(listener, Arc::clone(&slots), <_>::default());
+        incoming.starts_pending = true;
+        let mut logins: Vec<_> = std::iter::from_fn(|| slots.take_pending()).collect();
+
+        let client = TcpStream::connect(address).await.unwrap();
+        let early = tokio::time::timeout(2 * limits::ACCEPT_PAUSE, incoming.next()).await;
+        assert!(early.is_err());
+
+        logins.pop();
+        let admitted = incoming.next().await.unwrap().unwrap();
+        assert_eq!(admitted.peer(), client.local_addr().ok());
+    }
 
     #[tokio::test]
     async fn connection_over_the_limit_is_closed_and_a_freed_slot_is_reused() {

@@ -207,7 +207,7 @@ impl<'a> ConnectionSetup<'a> {
             let permit = self
                 .broker
                 .admission
-                .admit_unauthenticated(&self.identity.client)
+                .admit_unauthenticated(&self.identity.client, &connection.slot)
                 .ok_or(io::ErrorKind::QuotaExceeded)?;
             let trusted = timeout(
                 self.broker.security.config.login_timeout,

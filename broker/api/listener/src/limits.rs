@@ -18,7 +18,7 @@ pub const PROTOCOL_MISMATCH_WAIT: Duration = Duration::from_secs(1);
 /// The minimum time between log lines about clients with the wrong protocol, per port. Such clients retry constantly.
 pub const PROTOCOL_MISMATCH_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
-/// How long a listener pauses when `accept` fails, for example for lack of descriptors.
+/// How long a listener pauses when `accept` fails, for example for lack of descriptors, or when logins take all slots.
 pub const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// gRPC messages and HTTP bodies up to this size are not counted against a memory budget.

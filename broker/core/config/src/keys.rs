@@ -780,7 +780,7 @@ pub const KEYS: &[Key] = &[
             "[LISTENER=]N",
             "Maximum number of connections, logged in or not, from one IP address to each listener. \
              LISTENER=N applies to one listener, such as GRPC or the name of a --kafka listener [default: no \
-             limit, except that at most 128 may be waiting to log in]",
+             limit, except that at most 128 may be waiting to log in while the listener is full]",
         )
     },
     Key {

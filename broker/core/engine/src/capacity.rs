@@ -474,7 +474,7 @@ mod tests {
             let Connections { grpc, kafka, http } =
                 Connections::defaults_for(limit).with_shared_descriptors(limit, u64::MAX);
 
-            // Connections that have not authenticated yet have a limit of their own.
+            // Connections that have not authenticated yet have a reserve beyond the limit.
             let with_pending = |count: usize| count + (count / 4).clamp(16, 1024);
             let connections = with_pending(grpc) + with_pending(kafka) + with_pending(http);
             let shared = SharedDescriptors::new(limit, u32::MAX);

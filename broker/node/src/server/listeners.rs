@@ -140,7 +140,11 @@ fn exposure_warning(exposed: &[(&str, &str)], security: &SecurityConfig) -> Stri
 }
 
 async fn bind_socket(address: &str) -> std::io::Result<TcpListener> {
-    TcpListener::bind(&*Resolver::system().resolve(address).await?).await
+    let listener = TcpListener::bind(&*Resolver::system().resolve(address).await?).await?;
+
+    // The kernel lowers the backlog to its maximum. Beyond the backlog, a client waits seconds to repeat its SYN.
+    socket2::SockRef::from(&listener).listen(i32::MAX)?;
+    Ok(listener)
 }
 
 /// Binds all listeners.

@@ -2,13 +2,14 @@
 
 use crate::limits::{
     LOGIN_DELAY_MAX, LOGIN_DELAY_MIN, LOGIN_FAILURES_EXPIRY, LOGIN_PAUSE, LOGIN_QUEUES,
+    LOGIN_WAIT_MAX,
 };
 use std::hash::{BuildHasher, RandomState};
 use std::net::IpAddr;
 use std::sync::OnceLock;
 use std::time::Duration;
 use tokio::sync::Mutex;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout};
 
 /// A fixed number of login queues that addresses are hashed into, so memory does not grow with the number of addresses.
 #[derive(Default)]
@@ -25,13 +26,17 @@ struct LoginFailures {
 
 impl LoginQueues {
     /// Runs the credential check `judging` once earlier logins from the same address have finished. On failure, also
-    /// returns how long the response must be delayed.
+    /// returns how long the response must be delayed. Returns `None` if the earlier logins take too long.
+    ///
+    /// Only the wait has a timeout. In a long queue, every check starts just before its timeout, so none would finish.
     pub(super) async fn run_serialized<T, E>(
         &self,
         address: Option<IpAddr>,
         judging: impl Future<Output = Result<T, E>>,
-    ) -> Result<T, (E, Duration)> {
-        let mut failures = self.queue(address).lock().await;
+    ) -> Option<Result<T, (E, Duration)>> {
+        let mut failures = timeout(LOGIN_WAIT_MAX, self.queue(address).lock())
+            .await
+            .ok()?;
         let before = failures.filter(|failures| failures.last.elapsed() < LOGIN_FAILURES_EXPIRY);
         if let Some(before) = before {
             sleep_until(before.last + LOGIN_PAUSE).await;
@@ -49,14 +54,10 @@ impl LoginQueues {
             *failures = before;
         }
 
-        judged.map_err(|error| {
-            (
-                error,
-                LOGIN_DELAY_MIN
-                    .saturating_mul(2_u32.saturating_pow(count))
-                    .min(LOGIN_DELAY_MAX),
-            )
-        })
+        let delay = LOGIN_DELAY_MIN
+            .saturating_mul(2_u32.saturating_pow(count))
+            .min(LOGIN_DELAY_MAX);
+        Some(judged.map_err(|error| (error, delay)))
     }
 
     fn queue(&self, address: Option<IpAddr>) -> &Mutex<Option<LoginFailures>> {
@@ -78,6 +79,25 @@ mod tests {
     use super::*;
 
     #[tokio::test]
+    async fn a_check_that_starts_just_before_the_timeout_finishes() {
+        let queues = LoginQueues::default();
+        let log_in = |time| {
+            queues.run_serialized(None, async move {
+                tokio::time::sleep(time).await;
+                Ok::<_, ()>(())
+            })
+        };
+
+        let outcomes = tokio::join!(
+            biased;
+            log_in(LOGIN_WAIT_MAX / 2),
+            log_in(LOGIN_WAIT_MAX * 3 / 4),
+            log_in(Duration::ZERO)
+        );
+        assert_eq!(outcomes, (Some(Ok(())), Some(Ok(())), None));
+    }
+
+    #[tokio::test]
     async fn failures_increase_the_delay_and_a_success_does_not_reset_it() {
         let queues = LoginQueues::default();
         let began = Instant::now();
@@ -88,6 +108,7 @@ mod tests {
                 queues
                     .run_serialized(address, async { Err::<(), _>(()) })
                     .await
+                    .unwrap()
                     .unwrap_err()
                     .1
                     .as_millis(),
@@ -96,6 +117,7 @@ mod tests {
             queues
                 .run_serialized(address, async { Ok::<_, ()>(()) })
                 .await
+                .unwrap()
                 .unwrap();
         }
 

@@ -3,7 +3,7 @@
 use super::Admission;
 use super::quotas::Allowance;
 use crate::audit::Outcome;
-use crate::connection_slots::ListenerSlots;
+use crate::connection_slots::{ConnectionSlot, ListenerSlots};
 use crate::limits::{CONNECTION_WAIT_MAX, UNPROVEN_CONNECTIONS_MAX, UNPROVEN_CONNECTIONS_MIN};
 use crate::request::RequestContext;
 use parking_lot::Mutex;
@@ -82,11 +82,21 @@ impl Admission {
     }
 
     /// Counts an unauthenticated connection, from a client or a broker. Returns `None` if it must be closed.
-    pub fn admit_unauthenticated(&self, client: &RequestContext) -> Option<ConnectionPermit> {
+    pub fn admit_unauthenticated(
+        &self,
+        client: &RequestContext,
+        slot: &ConnectionSlot,
+    ) -> Option<ConnectionPermit> {
         const LIMIT: &str = "this IP address has too many connections that have not logged in yet";
 
+        // Thousands of clients may share the address of a gateway.
+        let default_max = if slot.is_spare() {
+            u32::MAX
+        } else {
+            UNPROVEN_CONNECTIONS_MAX
+        };
         let max = of_listener(&self.security.config.connections.count_per_address, client)
-            .unwrap_or(UNPROVEN_CONNECTIONS_MAX)
+            .unwrap_or(default_max)
             .max(UNPROVEN_CONNECTIONS_MIN);
         let mut permit = ConnectionPermit::new(&self.connections);
 

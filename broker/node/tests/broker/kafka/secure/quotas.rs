@@ -137,16 +137,6 @@ async fn connections_are_limited_per_listener_and_address() {
     );
 
     drop(first);
-    let mut silent = Vec::new();
-    for _ in 0..129 {
-        silent.push(Connection::open_from("127.0.0.9", &secured.broker.address).await);
-    }
-
-    eventually_async("three closed connections", async || {
-        secured.metric("quota_connections_closed_total").await == 3.0
-    })
-    .await;
-    drop(silent);
     eventually_async("a free connection slot", async || {
         served("127.0.0.2", "open").await
     })
@@ -166,6 +156,49 @@ async fn connections_are_limited_per_listener_and_address() {
         assert_eq!(served(ip, "optional").await.is_some(), is_served, "{ip}");
     }
 
+    secured.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn one_address_that_never_logs_in_cannot_take_the_reserve() {
+    crate::common::raise_descriptor_limit();
+    let secured = SecuredBroker::start("").await;
+    let slots = secured.metric(r#"connections_max{door="grpc"}"#).await;
+
+    let mut silent = Vec::new();
+    while f64::from(u32::try_from(silent.len()).unwrap()) < slots + 10.0 {
+        silent.push(Connection::open_from("127.0.0.9", &secured.broker.address).await);
+    }
+
+    eventually_async("the surplus connections to be closed", async || {
+        secured.metric("quota_connections_closed_total").await >= 10.0
+    })
+    .await;
+    secured.create("reachable").await;
+
+    drop(silent);
+    secured.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn more_slow_logins_than_the_reserve_all_finish() {
+    crate::common::raise_descriptor_limit();
+    let secured = SecuredBroker::start("--login-timeout-ms=60000").await;
+
+    // Every login starts before the first one finishes, all from one address.
+    let mut clients = Vec::new();
+    for _ in 0..1500 {
+        let mut client = Connection::open(&secured.kafka("sasl")).await;
+        assert_eq!(client.handshake(1, "PLAIN").await, 0);
+        clients.push(client);
+    }
+
+    for client in &mut clients {
+        assert_eq!(client.authenticate(2, "\0ann\0pencil").await.error_code, 0);
+        assert!(client.is_served().await);
+    }
+
+    drop(clients);
     secured.stop().await;
 }
 
