@@ -1,16 +1,18 @@
 //! Log compaction, which keeps only the last record of each key up to a compaction point (docs/decisions/0007).
 //!
 //! [`Log::compaction`] creates a job for the sealed segments up to that point. [`Compaction::run`] rewrites them into
-//! temporary files on any thread. [`Log::install_all`] installs those files in place of the old segments.
+//! temporary files on any thread. [`Log::install_all`] installs those files in place of the old segments. A large job
+//! takes several such steps, oldest segments first, so that it needs disk space for only one step.
 //!
 //! Reading order: this file, `install`, `job`, `survey` (the scans before the rewrite), `superseded`, `keys`, `spill`,
-//! `filter` (the decision for each entry), `compacted_file` (the output files).
+//! `filter` (the decision for each entry), `space` (the disk space for outputs), `compacted_file` (the output files).
 
 mod compacted_file;
 mod filter;
 mod install;
 mod job;
 mod keys;
+mod space;
 mod spill;
 mod superseded;
 mod survey;
@@ -75,16 +77,32 @@ pub struct Compaction<D: Disk> {
     pieces: Vec<InputSegment>,
     aborted: Box<[AbortedRange]>,
     cancelled: Arc<AtomicBool>,
+    /// The disk space that the broker keeps free.
+    reserve_bytes: u64,
+    /// The results of the job's earlier steps. `None` before the first one.
+    progress: Option<Box<job::Progress>>,
 }
 
-/// The result of a compaction job: complete, fsynced segments under temporary names.
+/// The result of one step of a compaction job: complete, fsynced segments under temporary names.
 pub struct Compacted<D: Disk> {
     files: Arc<TempFiles<D>>,
     /// The output segments and their temporary paths, in log order.
     pieces: VecDeque<(OutputSegment, PathBuf)>,
+    rest: Option<Compaction<D>>,
 }
 
 impl<D: Disk> Compacted<D> {
+    /// Takes the job's next step, if it has one and all outputs of this step are installed.
+    pub fn take_rest(&mut self) -> Option<Compaction<D>> {
+        self.rest.take_if(|_| self.pieces.is_empty())
+    }
+
+    /// Returns whether the job has no further step.
+    #[must_use]
+    pub const fn is_last(&self) -> bool {
+        self.rest.is_none()
+    }
+
     /// Returns the files that were not installed, which the caller must remove. Dropping `self` would remove them
     /// immediately.
     #[must_use]
@@ -192,6 +210,8 @@ impl<D: Disk> Log<D> {
             pieces: self.segments[..=last].iter().map(input_of).collect(),
             aborted: Box::default(),
             cancelled: Arc::new(AtomicBool::new(false)),
+            reserve_bytes: 0,
+            progress: None,
         }))
     }
 
@@ -283,6 +303,15 @@ impl<D: Disk> Compaction<D> {
         Self { aborted, ..self }
     }
 
+    /// Sets the disk space that the job leaves free. If the disk is already about that full, the job may use half of it.
+    #[must_use]
+    pub fn with_reserve(self, reserve_bytes: u64) -> Self {
+        Self {
+            reserve_bytes,
+            ..self
+        }
+    }
+
     /// Returns a flag that cancels the job at its next batch when set to true.
     #[must_use]
     pub fn canceller(&self) -> Arc<AtomicBool> {
@@ -359,6 +388,13 @@ impl<D: Disk> TempFiles<D> {
     fn create(&self, path: &Path) -> io::Result<Arc<D::File>> {
         self.paths.lock().push(path.to_path_buf());
         create_replacing(&self.disk, path)
+    }
+
+    fn failed(&self, source: io::Error) -> CompactionError {
+        CompactionError::Io {
+            file: self.dir.clone(),
+            source,
+        }
     }
 
     /// Stops tracking a file that was removed or installed.

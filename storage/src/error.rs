@@ -165,7 +165,7 @@ pub struct AppendError {
     pub source: io::Error,
 }
 
-/// The reason why a compaction failed. The log is unchanged, and the job's files are removed.
+/// The reason why a compaction failed. The log is intact, and the job's files are removed.
 #[derive(Debug, thiserror::Error)]
 pub enum CompactionError {
     /// Only durable entries can be compacted.
@@ -189,6 +189,11 @@ pub enum CompactionError {
         /// The segment file that was removed or replaced.
         file: PathBuf,
     },
+    /// The output of one segment does not fit on the disk. The other segments may have shrunk.
+    #[error(
+        "the disk has no space to rewrite a segment, which needs {needed_bytes} bytes beyond --disk-reserve"
+    )]
+    NoSpace { needed_bytes: u64 },
     /// A file system operation failed, for example on a full disk.
     #[error("{}: {source}", file.display())]
     Io { file: PathBuf, source: io::Error },

@@ -1,5 +1,6 @@
 //! Writes one compacted segment from unchanged entries, rewritten batches, and placeholders (gaps) for removed entries.
 
+use super::space::SpaceFloor;
 use super::{InputSegment, OutputSegment, Replaced, TempFiles};
 use crate::disk::{Disk, DiskFile};
 use crate::error::CompactionError;
@@ -19,6 +20,8 @@ use std::sync::Arc;
 
 /// A compacted segment that is being written. Entries are buffered and written 1 MiB at a time.
 pub(super) struct CompactedFile<D: Disk> {
+    disk: D,
+    floor: SpaceFloor,
     file: Arc<D::File>,
     path: PathBuf,
     /// The new file's header, copied from its first input segment. The range that the file covers is filled in at the
@@ -47,6 +50,7 @@ impl<D: Disk> CompactedFile<D> {
         files: &TempFiles<D>,
         first: &InputSegment,
         clean: (Index, Offset),
+        floor: SpaceFloor,
     ) -> Result<Self, CompactionError> {
         let path = files.path(&format!("{:016x}", first.header.sequence));
         let file = files.create(&path).map_err(|source| CompactionError::Io {
@@ -69,6 +73,8 @@ impl<D: Disk> CompactedFile<D> {
         };
 
         Ok(Self {
+            disk: files.disk.clone(),
+            floor,
             file,
             path,
             header,
@@ -182,6 +188,11 @@ impl<D: Disk> CompactedFile<D> {
     }
 
     fn write(&mut self) -> io::Result<()> {
+        // Producers may have taken the space since the file was started.
+        if self.floor.usable_bytes(&self.disk, &self.path)? < self.buffer.len() as u64 {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
+
         self.file
             .write_at(&[IoSlice::new(&self.buffer)], self.buffer_at)?;
         self.buffer_at += self.buffer.len() as u64;

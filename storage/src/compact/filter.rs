@@ -7,7 +7,7 @@ use bytes::Bytes;
 use raftline_proto::batch::compact::{Left, emptied, rewritten};
 use raftline_proto::batch::{BatchHeader, BatchView, Record};
 use raftline_proto::entry::{EntryHeader, EntryKind};
-use raftline_proto::ids::ProducerId;
+use raftline_proto::ids::{Offset, ProducerId};
 use std::collections::BTreeSet;
 
 /// Decides about each stored entry. It must see every entry of the input segments exactly once, in log order; a clone
@@ -16,10 +16,19 @@ use std::collections::BTreeSet;
 pub(super) struct Filter<'a> {
     survey: &'a Survey,
     superseded: &'a Superseded,
+    pub(super) state: FilterState,
+}
+
+/// The facts that a [`Filter`] has collected from the entries so far.
+#[derive(Clone, Default)]
+pub(super) struct FilterState {
     /// The ordinal of the next batch's first record.
     next_ordinal: u64,
     /// The producers whose current transaction has kept a batch below the rule's `tombstones_before`.
     with_batches: BTreeSet<ProducerId>,
+    /// The disk space that the first segment needs that was left unchanged for lack of it. That segment may hold a
+    /// deleted value, a transaction's batch or an outdated command, so all later tombstones, markers and commands stay.
+    pub(super) missing_bytes: Option<u64>,
 }
 
 /// The decision for one entry.
@@ -47,12 +56,15 @@ pub(super) fn open_batch(payload: &[u8]) -> Batch {
 }
 
 impl<'a> Filter<'a> {
-    pub(super) const fn new(survey: &'a Survey, superseded: &'a Superseded) -> Self {
+    pub(super) const fn new(
+        survey: &'a Survey,
+        superseded: &'a Superseded,
+        state: FilterState,
+    ) -> Self {
         Self {
             survey,
             superseded,
-            next_ordinal: 0,
-            with_batches: BTreeSet::new(),
+            state,
         }
     }
 
@@ -65,6 +77,7 @@ impl<'a> Filter<'a> {
         match frame.header.kind {
             // Raft needs the membership entries in the log.
             EntryKind::Membership | EntryKind::Metadata | EntryKind::Snapshot => EntryAction::Keep,
+            EntryKind::Command if self.state.missing_bytes.is_some() => EntryAction::Keep,
             // Commands are superseded above `through`, by the compaction's own command and the producer snapshot before
             // it.
             EntryKind::NoOp | EntryKind::Command | EntryKind::Gap => EntryAction::Remove,
@@ -76,8 +89,8 @@ impl<'a> Filter<'a> {
         let Some(header) = self.survey.batch_header(frame) else {
             return EntryAction::Keep;
         };
-        let first_ordinal = self.next_ordinal;
-        self.next_ordinal += u64::from(header.record_count);
+        let first_ordinal = self.state.next_ordinal;
+        self.state.next_ordinal += u64::from(header.record_count);
 
         if header.attributes.is_control() {
             return self.classify_marker(frame, &header);
@@ -85,7 +98,9 @@ impl<'a> Filter<'a> {
 
         let action = self.classify_records(frame, &header, first_ordinal);
         if !matches!(action, EntryAction::Remove) {
-            self.with_batches.extend(self.old_transaction(&header));
+            self.state
+                .with_batches
+                .extend(self.old_transaction(&header));
         }
         action
     }
@@ -94,7 +109,7 @@ impl<'a> Filter<'a> {
     /// an open transaction.
     fn classify_marker(&mut self, frame: &Frame<'_>, header: &BatchHeader) -> EntryAction {
         if let Some(producer) = self.old_transaction(header)
-            && !self.with_batches.remove(&producer)
+            && !self.state.with_batches.remove(&producer)
             && !self.is_last(&frame.header)
         {
             return EntryAction::Remove;
@@ -105,7 +120,7 @@ impl<'a> Filter<'a> {
 
     /// Returns the producer of a batch or marker that belongs to a transaction and lies below `tombstones_before`.
     fn old_transaction(&self, header: &BatchHeader) -> Option<ProducerId> {
-        let is_old = header.base_offset < self.survey.rule.tombstones_before;
+        let is_old = header.base_offset < self.tombstones_before();
         if !is_old || !header.attributes.is_transactional() {
             return None;
         }
@@ -158,9 +173,16 @@ impl<'a> Filter<'a> {
         // A record without a key is never superseded.
         let Some(key) = record.key else { return true };
 
-        let is_old_tombstone =
-            record.value.is_none() && record.offset < self.survey.rule.tombstones_before;
+        let is_old_tombstone = record.value.is_none() && record.offset < self.tombstones_before();
         !is_old_tombstone && !self.superseded.contains(self.survey, key, record, ordinal)
+    }
+
+    /// Returns the offset below which tombstones and markers are removed.
+    fn tombstones_before(&self) -> Offset {
+        match self.state.missing_bytes {
+            Some(_) => Offset::ZERO,
+            None => self.survey.rule.tombstones_before,
+        }
     }
 
     /// Returns whether this is the last batch of the compacted range. Compaction keeps that batch even if it becomes

@@ -91,7 +91,10 @@ impl<D: Disk> Log<D> {
         while let Some((mut output, path)) = compacted.pieces.pop_front() {
             match self.fit(&output) {
                 Fit::Trimmed => {}
-                Fit::No => return Ok(None),
+                Fit::No => {
+                    compacted.rest = None;
+                    return Ok(None);
+                }
                 Fit::Here { nth } => {
                     let header = &mut output.segment.header;
                     let name = self.files.path(header.sequence);
@@ -187,7 +190,7 @@ impl<D: Disk> Log<D> {
         Ok(())
     }
 
-    /// Installs all usable outputs of a finished job on this thread, and returns how far the log is now compacted.
+    /// Installs all usable outputs of a job's last step on this thread, and returns how far the log is now compacted.
     ///
     /// # Errors
     /// After [`InstallError::Io`], some leading outputs may be installed. After [`InstallError::SyncFailed`], stop the

@@ -1,11 +1,15 @@
 //! Runs a compaction job. It first finds the superseded records, and then rewrites or skips each segment once.
 //!
+//! A segment whose output does not fit on the disk is left unchanged. The job then removes only superseded records from
+//! the later segments, and fails. The next job has the space that this has freed.
+//!
 //! The job's memory is the key table, the largest batch twice (compressed and decompressed), a 1 MiB write buffer, and
 //! 48 bytes per 16 KiB of output. If the keys do not fit into the table, each stored record adds about one bit.
 
 use super::compacted_file::CompactedFile;
-use super::filter::{EntryAction, Filter};
-use super::superseded::Search;
+use super::filter::{EntryAction, Filter, FilterState};
+use super::space::SpaceFloor;
+use super::superseded::{Search, Superseded};
 use super::survey::Survey;
 use super::{Compacted, Compaction, CompactionRule, InputSegment, OutputSegment, TempFiles};
 use crate::disk::Disk;
@@ -14,6 +18,7 @@ use crate::log::LogOptions;
 use crate::recover::{ExpectedEntry, Frame, Reader, next_entry};
 use crate::roll::exceeds_segment_ms;
 use crate::segment::SegmentHeader;
+use raftline_proto::entry::HEADER_BYTES;
 use raftline_proto::entry::gap::Gap;
 use raftline_proto::ids::{Index, Offset};
 use raftline_proto::time::Timestamp;
@@ -22,49 +27,100 @@ use std::collections::VecDeque;
 use std::io;
 use std::ops::ControlFlow;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+/// The state of a job between its steps.
+pub(super) struct Progress {
+    survey: Survey,
+    superseded: Superseded,
+    filter: FilterState,
+    /// The number of input segments that are rewritten or skipped.
+    inputs_done: usize,
+}
+
 impl<D: Disk> Compaction<D> {
-    /// Reads the inputs, and writes and fsyncs the outputs. The log stays usable meanwhile.
+    /// Runs the job's next step: reads inputs, and writes and fsyncs outputs. The log stays usable meanwhile.
     ///
     /// # Errors
-    /// On any error, the job's files are removed and the log is unchanged.
-    pub fn run(self) -> Result<Compacted<D>, CompactionError> {
-        let Self {
-            files,
-            options,
-            rule,
-            before,
-            pieces: inputs,
-            aborted,
-            cancelled,
-        } = self;
-
+    /// On any error, the step's files are removed. The outputs of earlier steps stay in the log.
+    pub fn run(mut self) -> Result<Compacted<D>, CompactionError> {
+        let files = Arc::clone(&self.files);
         let reader = InputReader {
             disk: &files.disk,
-            cancelled: &cancelled,
+            cancelled: &self.cancelled,
         };
-        let survey = Survey::of(&reader, &inputs, rule, AbortedSet::new(&aborted))?;
+        let free_bytes = files
+            .disk
+            .free_bytes(&files.dir)
+            .map_err(|source| files.failed(source))?;
+        let floor = SpaceFloor::new(free_bytes, self.reserve_bytes);
+        let mut progress = match self.progress.take() {
+            Some(progress) => progress,
+            None => self.search(&reader, floor)?,
+        };
 
+        let mut rewrite = Rewrite {
+            reader: &reader,
+            files: &files,
+            options: self.options,
+            rule: self.rule,
+            before: self.before,
+            floor,
+            filter: Filter::new(
+                &progress.survey,
+                &progress.superseded,
+                progress.filter.clone(),
+            ),
+        };
+        let mut inputs = &self.pieces[progress.inputs_done..];
+        let pieces = rewrite.run(&mut inputs)?;
+        let filter = rewrite.filter.state;
+
+        if let Some(needed_bytes) = filter.missing_bytes
+            && pieces.is_empty()
+        {
+            return Err(CompactionError::NoSpace { needed_bytes });
+        }
+
+        let has_rest = !inputs.is_empty() || filter.missing_bytes.is_some();
+        progress.inputs_done = self.pieces.len() - inputs.len();
+        progress.filter = filter;
+        self.progress = Some(progress);
+
+        Ok(Compacted {
+            files,
+            pieces,
+            rest: has_rest.then_some(self),
+        })
+    }
+
+    fn search(
+        &self,
+        reader: &InputReader<'_, D>,
+        floor: SpaceFloor,
+    ) -> Result<Box<Progress>, CompactionError> {
+        let survey = Survey::of(
+            reader,
+            &self.pieces,
+            self.rule,
+            AbortedSet::new(&self.aborted),
+        )?;
         let search = Search {
-            reader: &reader,
-            files: &files,
+            reader,
+            files: &self.files,
             survey: &survey,
-            inputs: &inputs,
+            inputs: &self.pieces,
+            floor,
         };
-        let superseded = search.run(before.0)?;
+        let superseded = search.run(self.before.0)?;
 
-        let rewrite = Rewrite {
-            reader: &reader,
-            files: &files,
-            options,
-            rule,
-            before,
-            filter: Filter::new(&survey, &superseded),
-        };
-        let pieces = rewrite.run(&inputs)?;
-
-        Ok(Compacted { files, pieces })
+        Ok(Box::new(Progress {
+            survey,
+            superseded,
+            filter: FilterState::default(),
+            inputs_done: 0,
+        }))
     }
 }
 
@@ -147,45 +203,102 @@ impl<D: Disk> InputReader<'_, D> {
     }
 }
 
-/// The pass over all input segments that writes the compacted ones.
+/// One step of the pass over the input segments that writes the compacted ones.
 struct Rewrite<'a, D: Disk> {
     reader: &'a InputReader<'a, D>,
     files: &'a TempFiles<D>,
     options: LogOptions,
     rule: CompactionRule,
     before: (Index, Offset),
+    floor: SpaceFloor,
     filter: Filter<'a>,
 }
 
 impl<D: Disk> Rewrite<'_, D> {
+    /// Rewrites or skips the first `inputs`, and removes those from the slice. Returns no output only if no input is left.
     fn run(
-        mut self,
-        inputs: &[InputSegment],
+        &mut self,
+        inputs: &mut &[InputSegment],
     ) -> Result<VecDeque<(OutputSegment, PathBuf)>, CompactionError> {
+        // The old files' space returns with a delay, so a step leaves half of the space to the next one.
+        let step_bytes = (self.usable_bytes()? / 2).min(STEP_BYTES);
+        let mut written_bytes = 0;
         let mut results = VecDeque::new();
-        let mut output: Option<CompactedFile<D>> = None;
-        for (nth, input) in inputs.iter().enumerate() {
-            let mut file = match output.take() {
-                Some(file) if self.can_merge(file.bytes(), file.time_first(), input) => file,
-                other => {
-                    if let Some(full) = other {
-                        results.push_back(full.finish()?);
-                    }
-                    if self.try_skip(input, inputs.get(nth + 1))? {
-                        continue;
-                    }
-                    CompactedFile::new(self.files, input, self.before)?
-                }
-            };
 
-            self.rewrite(input, &mut file)?;
-            output = Some(file);
+        while let Some((first, rest)) = inputs.split_first() {
+            if !results.is_empty() && written_bytes + first.end > step_bytes {
+                break;
+            }
+
+            *inputs = rest;
+            let usable_bytes = self.usable_bytes()?;
+            if self.try_skip(first, rest.first())? || self.skip_if_larger(first, usable_bytes)? {
+                continue;
+            }
+
+            let mut file = CompactedFile::new(self.files, first, self.before, self.floor)?;
+            self.rewrite(first, &mut file)?;
+
+            while let Some((next, rest)) = inputs.split_first()
+                && self.can_merge(file.bytes(), file.time_first(), next)
+                && file.bytes() + next.end <= usable_bytes
+            {
+                *inputs = rest;
+                self.rewrite(next, &mut file)?;
+            }
+
+            written_bytes += file.bytes();
+            results.push_back(file.finish()?);
         }
 
-        if let Some(last) = output {
-            results.push_back(last.finish()?);
-        }
         Ok(results)
+    }
+
+    fn usable_bytes(&self) -> Result<u64, CompactionError> {
+        let TempFiles { disk, dir, .. } = self.files;
+        self.floor
+            .usable_bytes(disk, dir)
+            .map_err(|source| self.files.failed(source))
+    }
+
+    /// Returns whether the output of `input` records that the log is compacted.
+    fn completes(&self, input: &InputSegment) -> bool {
+        input.holds(self.rule.through) && self.filter.state.missing_bytes.is_none()
+    }
+
+    /// Moves the filter past `input` if its output would exceed `usable_bytes`. Returns whether it did so.
+    fn skip_if_larger(
+        &mut self,
+        input: &InputSegment,
+        usable_bytes: u64,
+    ) -> Result<bool, CompactionError> {
+        let header_bytes = input.header.entries_at() + OUTPUT_SPARE_BYTES;
+        if header_bytes + input.end <= usable_bytes {
+            return Ok(false);
+        }
+
+        let mut filter = self.filter.clone();
+        let mut bytes = header_bytes;
+        let mut is_in_gap = false;
+        self.reader.for_each_frame(input, |frame| {
+            let action = filter.classify(frame);
+            bytes += match &action {
+                EntryAction::Keep => frame.header.entry_bytes(),
+                EntryAction::Rewrite(batch) => (HEADER_BYTES + batch.len()) as u64,
+                EntryAction::Remove if frame.gap.is_some() => frame.header.entry_bytes(),
+                EntryAction::Remove if is_in_gap => GAP_ITEM_BYTES,
+                EntryAction::Remove => HEADER_BYTES as u64 + GAP_ITEM_BYTES,
+            };
+            is_in_gap = matches!(action, EntryAction::Remove);
+            Ok(ControlFlow::Continue(()))
+        })?;
+
+        let is_larger = bytes > usable_bytes;
+        if is_larger {
+            filter.state.missing_bytes.get_or_insert(bytes);
+            self.filter = filter;
+        }
+        Ok(is_larger)
     }
 
     /// Returns whether the input segment `input` may be merged into a compacted file that has `bytes` so far, judging
@@ -204,7 +317,7 @@ impl<D: Disk> Rewrite<'_, D> {
         next: Option<&InputSegment>,
     ) -> Result<bool, CompactionError> {
         // The last input is always rewritten, because its header records the compaction point.
-        if input.holds(self.rule.through) {
+        if self.completes(input) {
             return Ok(false);
         }
 
@@ -250,7 +363,7 @@ impl<D: Disk> Rewrite<'_, D> {
         input: &InputSegment,
         output: &mut CompactedFile<D>,
     ) -> Result<(), CompactionError> {
-        if input.holds(self.rule.through) {
+        if self.completes(input) {
             output.set_clean(self.rule.through, self.rule.tombstones_before);
         }
 
@@ -271,3 +384,12 @@ impl<D: Disk> Rewrite<'_, D> {
         Ok(())
     }
 }
+
+/// The size of the outputs after which a step ends.
+const STEP_BYTES: u64 = 64 << 20;
+
+/// The estimated size of one removed entry within a gap.
+const GAP_ITEM_BYTES: u64 = 8;
+
+/// The space by which an output's header may exceed that of its input.
+const OUTPUT_SPARE_BYTES: u64 = 128;

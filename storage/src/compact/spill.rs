@@ -6,6 +6,7 @@
 
 use super::TempFiles;
 use super::keys::KeyHash;
+use super::space::SpaceFloor;
 use crate::disk::{Disk, DiskFile};
 use crate::segment::u64_at;
 use std::io::{self, IoSlice};
@@ -41,9 +42,13 @@ struct Block {
 
 impl<'a, D: Disk> Spill<'a, D> {
     /// Creates the file, with as many buckets as `memory_bytes_max` has space for buffers. The file may take half of the
-    /// disk's free space.
-    pub(super) fn create(files: &'a TempFiles<D>, memory_bytes_max: u64) -> io::Result<Self> {
-        let bytes_max = files.disk.free_bytes(&files.dir)? / 2;
+    /// free space above `floor`.
+    pub(super) fn create(
+        files: &'a TempFiles<D>,
+        memory_bytes_max: u64,
+        floor: SpaceFloor,
+    ) -> io::Result<Self> {
+        let bytes_max = floor.usable_bytes(&files.disk, &files.dir)? / 2;
         let bucket_bits = (memory_bytes_max / BLOCK_BYTES as u64)
             .clamp(2, BUCKETS_MAX)
             .ilog2();

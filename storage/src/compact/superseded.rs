@@ -8,6 +8,7 @@
 
 use super::job::InputReader;
 use super::keys::{ALL_KEYS, KeyHash, KeyTable};
+use super::space::SpaceFloor;
 use super::spill::Spill;
 use super::survey::{KeyedRecord, Survey};
 use super::{InputSegment, TempFiles};
@@ -47,6 +48,7 @@ pub(super) struct Search<'a, D: Disk> {
     pub(super) files: &'a TempFiles<D>,
     pub(super) survey: &'a Survey,
     pub(super) inputs: &'a [InputSegment],
+    pub(super) floor: SpaceFloor,
 }
 
 impl<D: Disk> Search<'_, D> {
@@ -83,7 +85,7 @@ impl<D: Disk> Search<'_, D> {
     /// Returns `None` if the spill file cannot be written or read back. The file is removed in any case, before the
     /// rewrite needs its space.
     fn mark_from_spill(&self) -> Result<Option<Bitmap>, CompactionError> {
-        let Ok(mut spill) = Spill::create(self.files, self.memory_bytes_max()) else {
+        let Ok(mut spill) = Spill::create(self.files, self.memory_bytes_max(), self.floor) else {
             return Ok(None);
         };
 

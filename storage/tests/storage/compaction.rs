@@ -322,10 +322,9 @@ fn compact_many_keys(free_bytes: Option<u64>) -> (u64, u64) {
 
     disk.set_capacity(free_bytes.map(|bytes| disk.used_bytes() + bytes));
     let before = disk.counters();
-    let done = job.run().unwrap();
+    crate::keyed::run_steps(&mut log, job).unwrap();
     let after = disk.counters();
 
-    log.install_all(done).unwrap();
     assert!(seen(&log) == raw.compacted(&rule));
     assert_eq!(leftovers(&disk), 0);
 
@@ -639,12 +638,12 @@ fn a_full_disk_leaves_the_log_as_it_was() {
         ..NONE
     };
 
-    for room in [0, 100, 1000] {
+    for room in [0, 100] {
         let job = log.compaction(rule).unwrap().unwrap();
         disk.set_capacity(Some(disk.used_bytes() + room));
         assert!(matches!(
             job.run().map(drop),
-            Err(CompactionError::Io { .. })
+            Err(CompactionError::NoSpace { .. })
         ));
         disk.set_capacity(None);
         assert_eq!((seen(&log), leftovers(&disk)), (raw.seen(), 0));

@@ -4,7 +4,7 @@ use crate::common::{
     GROUP, dir, disk, fresh, id, open, options, random, retain, segment_files, sync,
 };
 use crate::compaction::{NONE, leftovers, rule};
-use crate::keyed::{Raw, Record, Seen, compact, seen};
+use crate::keyed::{Raw, Record, Seen, compact, run_steps, seen};
 use crate::power_disk::PowerDisk;
 use raftline_proto::entry::EntryKind;
 use raftline_proto::ids::{Index, Offset, Position};
@@ -186,6 +186,99 @@ fn cut(seed: u64, operations: u64) -> Cut {
     );
 
     outcome
+}
+
+/// Returns a log of many segments, and a rule that compacts it and removes its tombstones.
+fn long_log(seed: u64, power: &PowerDisk) -> (Raw, Log<PowerDisk>, CompactionRule) {
+    let mut rng = random(seed);
+    let mut log = Log::open(power.clone(), &dir(), GROUP, options(2000), Position::ZERO).unwrap();
+    let mut raw = Raw::new();
+
+    // The first segment has only keys that stay.
+    raw.write_keys(400);
+    raw.grow(&mut rng, 150);
+    raw.append_to(&mut log, &mut rng);
+    sync(&mut log);
+
+    let rule = CompactionRule {
+        through: raw.last(),
+        tombstones_before: log.next_offset(),
+        memory_bytes_max: 1 << 20,
+    };
+    (raw, log, rule)
+}
+
+#[test]
+fn a_job_needs_space_for_only_one_step_and_keeps_out_of_the_reserve() {
+    const RESERVE: u64 = 100_000;
+
+    let power = PowerDisk::new(disk());
+    let (raw, mut log, rule) = long_log(1, &power);
+    let job = log.compaction(rule).unwrap().unwrap();
+    power
+        .disk
+        .set_capacity(Some(power.disk.used_bytes() + RESERVE * 5 / 4));
+
+    let done = job.with_reserve(RESERVE).run().unwrap();
+    assert!(raftline_storage::Disk::free_bytes(&power.disk, &dir()).unwrap() >= RESERVE);
+    drop(done);
+
+    let job = log.compaction(rule).unwrap().unwrap();
+    power
+        .disk
+        .set_capacity(Some(power.disk.used_bytes() + 9000));
+    assert!(run_steps(&mut log, job).unwrap() > 1);
+    assert_eq!(seen(&log), raw.compacted(&rule));
+}
+
+#[test]
+fn a_power_cut_on_a_nearly_full_disk_preserves_each_keys_last_value() {
+    let mut skipping_jobs = 0;
+
+    for (seed, room) in [(1, 1500), (2, 2500), (3, 9000)] {
+        for operations in (0..).step_by(5) {
+            let power = PowerDisk::new(disk());
+            let (raw, mut log, rule) = long_log(seed, &power);
+            let before = seen(&log);
+            let job = log.compaction(rule).unwrap().unwrap();
+            sync(&mut log);
+
+            let used_bytes = power.disk.used_bytes();
+            power.disk.set_capacity(Some(used_bytes + room));
+            power.cut_after(operations);
+            let steps = run_steps(&mut log, job);
+            let was_cut = power.left() == 0;
+            drop(log);
+
+            for disk in [
+                power.disk.kill(),
+                power.disk.durable(),
+                power.disk.crash(seed),
+            ] {
+                disk.set_capacity(None);
+                let mut log = open(&disk, 2000, Position::ZERO).unwrap();
+                assert_eq!(
+                    living(&seen(&log)),
+                    living(&before),
+                    "seed {seed}, {operations} operations"
+                );
+
+                compact(&mut log, rule);
+                assert_eq!(seen(&log), raw.compacted(&rule));
+            }
+
+            if !was_cut {
+                skipping_jobs +=
+                    usize::from(steps.is_none() && power.disk.used_bytes() < used_bytes);
+                break;
+            }
+        }
+    }
+
+    assert!(
+        skipping_jobs > 0,
+        "no job freed space after a segment that did not fit"
+    );
 }
 
 #[test]

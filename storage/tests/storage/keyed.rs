@@ -340,6 +340,26 @@ pub fn is_empty(batch: &[u8]) -> bool {
         .is_ok_and(|header| header.record_count == 0 && emptied(&header) == batch)
 }
 
+/// Runs and installs every step of a job, and returns the number of steps, or `None` if one failed.
+pub fn run_steps<D: Disk>(log: &mut Log<D>, job: raftline_storage::Compaction<D>) -> Option<usize> {
+    let mut next = Some(job);
+    let mut steps = 0;
+
+    while let Some(job) = next {
+        let mut done = job.run().ok()?;
+        while let Some(install) = log.next_install(&mut done).ok()? {
+            let result = install.run();
+            log.finish_install(install, result).ok()?;
+        }
+
+        drop(log.take_unlinked());
+        next = done.take_rest();
+        steps += 1;
+    }
+
+    Some(steps)
+}
+
 /// Runs and installs a compaction, and asserts that it reached `rule`.
 pub fn compact<D: Disk>(log: &mut Log<D>, rule: CompactionRule) {
     let Some(job) = log.compaction(rule).unwrap() else {

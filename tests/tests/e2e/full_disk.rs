@@ -55,6 +55,128 @@ async fn a_full_disk_rejects_writes_but_serves_reads() {
     assert_eq!(found.iter().filter(|value| *value == "before").count(), 1);
 }
 
+/// Every segment keeps half of its records, and those halves together exceed the free space.
+#[tokio::test(flavor = "multi_thread")]
+async fn compaction_frees_a_disk_that_its_topic_has_filled() {
+    let dir = TempDir::with_prefix("raftline-compacted-").expect("a temporary directory");
+    let Some(disk) = SmallDisk::mount(dir.path(), 160) else {
+        skipped("this user may not mount a tmpfs");
+        return;
+    };
+
+    let extra = ["--disk-reserve", "16MiB", "--cleanup-interval-ms", "100"];
+    let mut cluster = Cluster::prepare(PROGRAM, "compacted", 1, disk.path(), &extra);
+    cluster.start_all();
+    let client = cluster.client().await;
+    cluster.wait_until_ready(&client, &[]).await;
+
+    let topic = NewTopic::new(TOPIC)
+        .partitions(1)
+        .config("segment.bytes", "1048576");
+    client
+        .admin()
+        .create_topic(&topic)
+        .await
+        .expect("a topic is created");
+    cluster.wait_until_ready(&client, &[TOPIC]).await;
+
+    let producer = client.producer(ProducerConfig::default());
+    for nth in 0..600 {
+        let key = if nth % 2 == 0 { nth } else { 1 };
+        let record = Record::to(TOPIC)
+            .key(key.to_string())
+            .value(vec![b'x'; 100_000]);
+        producer
+            .send(record)
+            .await
+            .expect("queued")
+            .await
+            .expect("there is room");
+    }
+
+    let filler = disk.path().join("filler");
+    let free_bytes = usize::try_from(disk.free_bytes()).expect("a small disk");
+    std::fs::write(&filler, vec![1; free_bytes - (14 << 20)]).expect("room for the filler");
+    write_until_rejected(&client).await;
+
+    let set = BTreeMap::from([("cleanup.policy".to_owned(), "compact".to_owned())]);
+    client
+        .admin()
+        .alter_topic(TOPIC, set, Vec::new())
+        .await
+        .expect("altered");
+
+    eventually("the compaction to free the old values", || {
+        disk.free_bytes() > 38 << 20
+    });
+    let record = Record::to(TOPIC).key("after").value("x");
+    producer
+        .send(record)
+        .await
+        .expect("queued")
+        .await
+        .expect("there is room again");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn health_names_a_compaction_that_keeps_failing() {
+    let dir = TempDir::with_prefix("raftline-uncompacted-").expect("a temporary directory");
+    let Some(disk) = SmallDisk::mount(dir.path(), 160) else {
+        skipped("this user may not mount a tmpfs");
+        return;
+    };
+
+    let extra = ["--disk-reserve", "16MiB", "--cleanup-interval-ms", "100"];
+    let mut cluster = Cluster::prepare(PROGRAM, "uncompacted", 1, disk.path(), &extra);
+    cluster.start_all();
+    let client = cluster.client().await;
+    cluster.wait_until_ready(&client, &[]).await;
+    client
+        .admin()
+        .create_topic(&NewTopic::new(TOPIC).partitions(1))
+        .await
+        .expect("a topic is created");
+    cluster.wait_until_ready(&client, &[TOPIC]).await;
+
+    // One segment, whose records all stay.
+    let producer = client.producer(ProducerConfig::default());
+    for nth in 0..200 {
+        let record = Record::to(TOPIC)
+            .key(nth.to_string())
+            .value(vec![b'x'; 100_000]);
+        producer
+            .send(record)
+            .await
+            .expect("queued")
+            .await
+            .expect("there is room");
+    }
+
+    let filler = disk.path().join("filler");
+    let free_bytes = usize::try_from(disk.free_bytes()).expect("a small disk");
+    std::fs::write(&filler, vec![1; free_bytes - (30 << 20)]).expect("room for the filler");
+    let set = BTreeMap::from([("cleanup.policy".to_owned(), "compact".to_owned())]);
+    client
+        .admin()
+        .alter_topic(TOPIC, set, Vec::new())
+        .await
+        .expect("altered");
+
+    let is_named = async || {
+        let status = client
+            .admin()
+            .node_status(cluster.nodes()[0])
+            .await
+            .expect("a status");
+        let mut warnings = status.health.into_iter().flat_map(|health| health.warnings);
+        warnings.any(|warning| warning.contains("compaction of filled/0"))
+    };
+    eventually_async("the warning", async || is_named().await).await;
+
+    std::fs::remove_file(&filler).expect("the filler goes");
+    eventually_async("the warning to end", async || !is_named().await).await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn brokers_start_on_a_completely_full_disk() {
     let dir = TempDir::with_prefix("raftline-no-room-").expect("a temporary directory");

@@ -246,8 +246,13 @@ impl Engine {
 
         let start_compactor = |name| {
             let shards = shards.clone();
+            let view = Arc::clone(&view);
             let compact = move |(shard, job): (usize, CompactionJob<RealDisk>)| {
-                shards.notify(shard, Completion::Compacted(Box::new(job.run())));
+                let done = job.run(reserve_bytes);
+                if let Some(outcome) = done.outcome() {
+                    view.compaction_failures.note(done.group(), outcome);
+                }
+                shards.notify(shard, Completion::Compacted(Box::new(done)));
             };
             ThreadPool::start(name, background.compaction, compact).map(Arc::new)
         };
@@ -338,6 +343,11 @@ impl Engine {
 
             let condition = Condition {
                 clock_off: true,
+                lacks_controller: true,
+                topic_options: configs
+                    .first()
+                    .map(|config| config.topic_options)
+                    .unwrap_or_default(),
                 ..Condition::default()
             };
             let _ = shards.submit(Event::Liveness {
@@ -398,6 +408,7 @@ impl Engine {
                 allocations: preallocator.allocations(),
                 drained: drained_sender.clone(),
                 busy: Arc::clone(&busy),
+                heartbeat: pulse.clone(),
                 recorded: recorded.clone(),
                 descriptors: Arc::clone(&descriptors),
             };
@@ -573,7 +584,8 @@ fn new_heartbeat(
     let first = shards.first().expect("a broker has at least one shard");
     let peers = first.peers.iter().copied();
     let pulse = HeartbeatMonitor::new(first.node, first.shards, first.timings, peers, clock.now())
-        .with_replicas_max(replicas_max);
+        .with_replicas_max(replicas_max)
+        .with_topic_options(first.topic_options);
     match clock_doubt {
         Some(found) => pulse.with_clock_doubt(found),
         None => pulse,

@@ -245,3 +245,6 @@ const _: () = assert!(INBOX_SLOTS.is_power_of_two() && INBOX_SLOTS >= 64);
 const _: () =
     assert!(INBOX_QUEUED_BY_CLIENTS_MAX < INBOX_QUEUED_MAX && INBOX_QUEUED_MAX < INBOX_SLOTS);
 const _: () = assert!(INBOX_BYTES_MAX >= raftline_proto::limits::MESSAGE_BYTES_MAX);
+
+/// The number of consecutive failures of a replica's compaction from which the broker's health names it.
+pub const COMPACTION_FAILURES_REPORTED: u32 = 3;

@@ -1,6 +1,7 @@
 //! The state that shards publish about this broker, which the APIs read without asking a shard.
 
 mod catch_up;
+pub mod compaction_failures;
 pub mod leader_broadcast;
 pub(crate) mod leader_change_log;
 pub(crate) mod leaderships;
@@ -74,6 +75,7 @@ pub struct NodeView {
     pub(crate) capacity: RwLock<FreeCapacity>,
     /// The violated invariants that shards have reported.
     alarms: RwLock<Alarms>,
+    pub compaction_failures: compaction_failures::CompactionFailures,
     /// The metrics of the shards.
     pub counts: EngineMetrics,
     /// The limit on produced bytes that wait for a majority. It shrinks while fsyncs are slow.
@@ -142,6 +144,7 @@ impl Default for NodeView {
             stopped_machines: RwLock::default(),
             capacity: RwLock::default(),
             alarms: RwLock::default(),
+            compaction_failures: compaction_failures::CompactionFailures::default(),
             counts: EngineMetrics::default(),
             window: Arc::default(),
             overlap: Mutex::default(),

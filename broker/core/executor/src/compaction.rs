@@ -42,6 +42,7 @@ pub(crate) struct Request {
 /// The compaction in progress.
 struct Running<D: Disk> {
     group: GroupId,
+    is_internal: bool,
     rule: types::CompactionRule,
     cancel: Arc<AtomicBool>,
     /// The segment files that a finished compaction job wrote. They replace the log's original segments one at a time.
@@ -174,12 +175,12 @@ pub struct CompactionDone<D: Disk> {
 }
 
 impl<D: Disk> CompactionJob<D> {
-    /// Runs the compaction on the calling thread.
+    /// Runs one step of the compaction on the calling thread. `reserve_bytes` is the disk space to keep free.
     #[must_use]
-    pub fn run(self) -> CompactionDone<D> {
+    pub fn run(self, reserve_bytes: u64) -> CompactionDone<D> {
         CompactionDone {
             group: self.group,
-            result: self.compaction.run(),
+            result: self.compaction.with_reserve(reserve_bytes).run(),
         }
     }
 
@@ -197,6 +198,17 @@ impl<D: Disk> CompactionJob<D> {
 }
 
 impl<D: Disk> CompactionDone<D> {
+    /// Returns whether the compaction succeeded. Returns `None` if it continues, or was interrupted by a change of the
+    /// log or by a shutdown.
+    #[must_use]
+    pub fn outcome(&self) -> Option<Result<(), &CompactionError>> {
+        match &self.result {
+            Ok(compacted) => compacted.is_last().then_some(Ok(())),
+            Err(CompactionError::Cancelled | CompactionError::Changed { .. }) => None,
+            Err(error) => Some(Err(error)),
+        }
+    }
+
     /// Returns the group whose log was compacted.
     #[must_use]
     pub fn group(&self) -> GroupId {
@@ -244,6 +256,7 @@ impl<D: Disk> Executor<D> {
                     let cancel = compaction.canceller();
                     self.compactions.queue(is_internal).running = Some(Running {
                         group,
+                        is_internal,
                         rule,
                         cancel,
                         output: None,
@@ -319,7 +332,8 @@ impl<D: Disk> Executor<D> {
         }
     }
 
-    /// Starts replacing original segments with the next compacted file, or finishes the compaction if no file is left.
+    /// Starts replacing original segments with the next compacted file. If no file is left, starts the
+    /// compaction's next step, or finishes it.
     fn place_next(
         &mut self,
         group: GroupId,
@@ -341,6 +355,17 @@ impl<D: Disk> Executor<D> {
                 running.placing = true;
             }
             Ok(None) => {
+                if !running.cancel.load(Ordering::Relaxed)
+                    && let Some(compaction) = output.take_rest()
+                {
+                    running.output = None;
+                    return outside.compact(CompactionJob {
+                        group,
+                        is_internal: running.is_internal,
+                        compaction,
+                    });
+                }
+
                 let facts = open.log.compaction_extent();
                 let rule = running.rule;
                 self.finish_compaction(group);

@@ -77,7 +77,7 @@ impl World {
                     group.0,
                     String::new,
                 );
-                self.schedule_compaction(life, shard, CompactionWork::Done(job.run()));
+                self.schedule_compaction(life, shard, CompactionWork::Done(job.run(0)));
             }
             CompactionWork::Done(done) => {
                 let group = done.group();

@@ -31,7 +31,7 @@ fn settle(machine: &mut Machine) -> Vec<Event<Payload>> {
 
 /// Runs the job that started last, and returns the groups whose compaction has ended.
 fn run_last_job(machine: &mut Machine) -> Vec<GroupId> {
-    let done = machine.world.compactions.pop().expect("a job").run();
+    let done = machine.world.compactions.pop().expect("a job").run(0);
     let mut answers = Vec::new();
     machine
         .executor
