@@ -2,7 +2,7 @@
 //!
 //! Each persistent replica has the directory `persistent/NAME-ID`, after its Raft group. All others are temporary.
 
-use crate::limits::DIRECTORY_SWEEP_INTERVAL;
+use crate::limits::{DIRECTORY_SWEEP_INTERVAL, FULL_DISK_FREE_BYTES};
 use parking_lot::Mutex;
 use raftline_proto::ids::GroupId;
 use raftline_services::broker::Broker;
@@ -120,6 +120,15 @@ impl Directories {
 }
 
 impl StateDirectory {
+    /// Returns whether the disk is so full that it explains a failed write. A machine's panic has no error code.
+    pub fn is_disk_full(&self) -> bool {
+        let disk = raftline_services::host::disk(&self.path);
+        let lacks_bytes = disk.size_bytes > 0 && disk.free_bytes < FULL_DISK_FREE_BYTES;
+        let lacks_inodes = disk.files_max > 0 && disk.files_free == 0;
+
+        lacks_bytes || lacks_inodes
+    }
+
     /// Deletes the directory. It is renamed first, so that no crash leaves a checkpoint without all of its state.
     pub fn delete(&self) -> io::Result<()> {
         if !self.path.try_exists()? {

@@ -143,7 +143,7 @@ impl<M: StateMachine> Application for Host<M> {
         // Both threads may use the machine's directory.
         self.snapshot = None;
         drop(self.writer.take().map(JoinHandle::join));
-        let is_damaged = self.is_damaged();
+        let is_damaged = self.is_damaged() && !self.is_disk_full();
         let parts = (
             self.restore.take().map(Restore::finish),
             self.instance.take(),
@@ -296,6 +296,12 @@ impl<M: StateMachine> Application for Host<M> {
         };
 
         guarded(|| Ok((persistence.is_damaged)(&instance.machine))).unwrap_or(true)
+    }
+
+    fn is_disk_full(&self) -> bool {
+        self.directory
+            .as_ref()
+            .is_some_and(|directory| directory.is_disk_full())
     }
 }
 

@@ -37,3 +37,6 @@ pub(crate) const NEW_NODE_WAIT: Duration = Duration::from_secs(5);
 
 /// How often a node looks for the directories of persistent replicas that it no longer has.
 pub(crate) const DIRECTORY_SWEEP_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The free disk space below which a persistent machine's fault is blamed on the disk, so that its files are kept.
+pub(crate) const FULL_DISK_FREE_BYTES: u64 = 16 << 20;

@@ -67,7 +67,8 @@ pub trait PersistentMachine: StateMachine {
     /// [`StateMachine::snapshot`] of a changed state.
     ///
     /// # Errors
-    /// An error stops the replica, which is then rebuilt from its log.
+    /// An error stops the replica, which is then rebuilt from its log. If the disk is full, it instead resumes from its
+    /// last commit.
     fn commit(&mut self, checkpoint: &[u8]) -> io::Result<()>;
 
     /// Returns the checkpoint that the directory held when the machine was created.

@@ -351,7 +351,7 @@ fn header(disk: &Disk, key: &[u8]) -> io::Result<Option<Vec<u8>>> {
     Ok(value.map(Vec::from))
 }
 
-/// Panics at a disk error, so that the library rebuilds this replica. As a reply, the error would make it differ from
+/// Panics at a disk error, so that the library stops this replica. As a reply, the error would make it differ from
 /// the other replicas.
 fn outcome(result: Result<Response, Failure>) -> Outcome {
     match result {

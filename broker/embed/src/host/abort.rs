@@ -13,7 +13,7 @@ thread_local! {
     static IN_USE: Cell<Option<Arc<StateDirectory>>> = const { Cell::new(None) };
 }
 
-/// Runs a machine's code. If its panic aborts the process, `directory` is deleted first.
+/// Runs a machine's code. If its panic aborts the process, `directory` is deleted first, unless the disk is full.
 pub(super) fn watched<T>(directory: Option<&Arc<StateDirectory>>, code: impl FnOnce() -> T) -> T {
     if cfg!(panic = "unwind") || directory.is_none() {
         return code();
@@ -35,7 +35,9 @@ fn install_hook() {
 
         // The previous hook comes last, because it may end the process.
         panic::set_hook(Box::new(move |info| {
-            if let Ok(Some(directory)) = IN_USE.try_with(Cell::take) {
+            if let Ok(Some(directory)) = IN_USE.try_with(Cell::take)
+                && !directory.is_disk_full()
+            {
                 drop(directory.delete());
             }
             previous(info);

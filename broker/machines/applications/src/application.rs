@@ -61,6 +61,11 @@ pub trait Application: Send {
     fn is_damaged(&self) -> bool {
         false
     }
+
+    /// Returns whether the disk of the stored state is full. A fault is then no sign of damage.
+    fn is_disk_full(&self) -> bool {
+        false
+    }
 }
 
 /// The facts about a command that are equal on all replicas.

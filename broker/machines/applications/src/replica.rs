@@ -55,7 +55,7 @@ pub struct Replica {
     leader: Option<Leader>,
     /// A failure that the runtime has not taken yet.
     failure: Option<LoadError>,
-    /// True until the replica has looked for a stored state.
+    /// True until the replica has looked for a stored state, and again after a fault on a full disk.
     may_resume: bool,
     changes: Option<Changes>,
     origin: Origin,
@@ -388,8 +388,8 @@ fn failure(activity: &str, fault: &Fault) -> LoadError {
 
     LoadError::Application {
         detail: format!(
-            "its state machine {cause}. The replica is rebuilt from its log shortly. If this persists, restart the \
-             node with a corrected program"
+            "its state machine {cause}. The replica is loaded again shortly. If this persists, check the \
+             free disk space, or restart the node with a corrected program"
         ),
     }
 }

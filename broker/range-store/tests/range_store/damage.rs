@@ -1,10 +1,12 @@
-//! A deleted region, and a corrupt file.
+//! A deleted region, a corrupt file, and a full disk.
 
 use crate::cluster::{Cluster, collect, pairs};
 use raftline_range_store::{Error, KeyRange, Options};
 use raftline_wait::eventually_async;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_deleted_region_is_a_gap_for_its_keys_only() {
@@ -84,6 +86,90 @@ async fn a_flipped_byte_in_a_regions_file_is_never_served() {
     assert_eq!(found, pairs(&[("key", VALUE)]));
 
     cluster.stop().await;
+}
+
+/// Only the region's file is on the full disk, so the log still accepts the writes that make the machine fail.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_full_disk_deletes_no_region_file() {
+    let mut cluster = Cluster::start(1).await;
+    cluster.stop().await;
+    let machines = cluster.data_dir(1).join("machines");
+    let Some(mount) = Tmpfs::mount(&machines) else {
+        eprintln!("skipped: this user may not mount a tmpfs");
+        return;
+    };
+
+    cluster.resume().await;
+    let options = Options::default().timeout(Duration::from_secs(2));
+    let store = cluster.open("full", options).await.remove(0);
+    let large = vec![7; 250 << 10];
+
+    // These exceed the size at which a checkpoint is due at once.
+    store.put("key", VALUE).await.unwrap();
+    for nth in 0..40 {
+        store
+            .put(format!("before/{nth}"), large.clone())
+            .await
+            .unwrap();
+    }
+    let regions = machines.join("persistent");
+    let file = eventually_async("the value to reach a file", async || {
+        file_with_value(&regions)
+    })
+    .await;
+    let witness = file.with_file_name("witness");
+    fs::write(&witness, "").unwrap();
+
+    let filler = machines.join("persistent/filler");
+    assert!(fs::write(&filler, vec![1; 64 << 20]).is_err());
+    let mut written = 0;
+    while store
+        .put(format!("during/{written}"), large.clone())
+        .await
+        .is_ok()
+    {
+        written += 1;
+    }
+    eventually_async("the region to stop", async || {
+        !cluster.nodes[0].health().stopped_groups.is_empty()
+    })
+    .await;
+
+    fs::remove_file(filler).unwrap();
+    let value = eventually_async("an answer", async || store.get("key").await).await;
+    assert_eq!(value.as_deref(), Some(VALUE.as_bytes()));
+    let during = collect(store.scan(KeyRange::prefix("during/")))
+        .await
+        .unwrap();
+    assert!(during.len() >= written);
+    assert!(witness.exists(), "the region was rebuilt");
+
+    drop(store);
+    cluster.stop().await;
+    drop(mount);
+}
+
+/// A file system of 64 MiB, which is unmounted on drop.
+struct Tmpfs(PathBuf);
+
+impl Tmpfs {
+    fn mount(path: &Path) -> Option<Self> {
+        fs::create_dir_all(path).unwrap();
+        let arguments = ["-t", "tmpfs", "-o", "size=64m", "tmpfs"];
+        let output = Command::new("mount")
+            .args(arguments)
+            .arg(path)
+            .output()
+            .ok()?;
+
+        output.status.success().then(|| Self(path.to_owned()))
+    }
+}
+
+impl Drop for Tmpfs {
+    fn drop(&mut self) {
+        drop(Command::new("umount").arg("--lazy").arg(&self.0).output());
+    }
 }
 
 fn file_with_value(regions: &Path) -> Option<PathBuf> {

@@ -199,6 +199,11 @@ impl Replica {
         let encoded = match self.application.resume() {
             Ok(Some(encoded)) => encoded,
             Ok(None) => return,
+            Err(fault) if self.application.is_disk_full() => {
+                self.may_resume = true;
+                self.failure = Some(failure("opening its stored state", &fault));
+                return;
+            }
             Err(Fault::Error(why) | Fault::Panic(why)) => {
                 return self.reject_stored(&format!("cannot be opened ({why})"));
             }

@@ -122,6 +122,9 @@ impl State for Replica {
     }
 
     fn clear(&mut self) {
+        // The last checkpoint is intact, and a rebuild would need even more space.
+        self.may_resume |= matches!(self.phase, Phase::Ready) && self.application.is_disk_full();
+
         self.application.stop();
         self.phase = Phase::Empty;
         self.next = Offset::ZERO;
@@ -149,7 +152,8 @@ impl State for Replica {
 
 impl Replica {
     fn start_if_empty(&mut self) {
-        if matches!(self.phase, Phase::Empty) {
+        if matches!(self.phase, Phase::Empty) && self.failure.is_none() {
+            self.may_resume = false;
             match self.application.start() {
                 Ok(()) => self.phase = Phase::Ready,
                 Err(fault) => self.failure = Some(failure("starting", &fault)),
@@ -164,6 +168,7 @@ impl Replica {
 
         // A first part also means that the snapshot before it will never be completed.
         if part.number == 0 {
+            self.may_resume = false;
             self.application.stop();
             self.application
                 .start()
