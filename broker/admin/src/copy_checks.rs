@@ -3,18 +3,20 @@
 //! The partition's leader asks each remaining broker to scrub its log, that is, to verify all checksums. A corrupt
 //! replica goes offline and repairs itself from the replicas that are about to be deleted, and is then scrubbed again.
 //! The reassignment continues once every remaining broker that is up reports an intact log.
+//!
+//! Before a replica of a state machine is replaced, the leader instead asks each new broker whether its machine serves.
 
 use crate::blocking::spawn_blocking;
 use futures_util::FutureExt as _;
 use parking_lot::Mutex;
 use raftline_engine::threads::handle::Shards;
-use raftline_proto::ids::{GroupId, NodeId};
+use raftline_proto::ids::{GroupId, NodeId, Offset};
 use raftline_proto::metadata::PartitionRecord;
 use raftline_raft::types::Role;
 use raftline_services::broker::Broker;
 use raftline_services::inquiry::{Inquiry, InquiryError};
 use raftline_services::local_node::LocalNode;
-use raftline_shard::types::{CopyCheck, Event};
+use raftline_shard::types::{CopyCheck, CopyCheckKind, Event};
 use raftline_storage::{RealDisk, Scrub, Suspect, logs_dir};
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
@@ -83,17 +85,17 @@ impl CopyChecks {
         while self.is_awaited(&check) {
             let permit = requests.acquire().await;
             for node in std::mem::take(&mut unverified) {
-                match self.scrub_state_on(node, group, assignment).await {
-                    Ok(ScrubState::Intact) => {}
+                match self.passes_on(node, &check).await {
+                    Ok(true) => {}
                     // Moves have to keep working during a rolling upgrade.
                     Err(InquiryError::Unsupported) => {
                         tracing::warn!(
                         %node, partition = self.broker.view.name_of(group),
-                            "the reassignment continues without verifying the checksums of broker {node}'s \
+                            "the reassignment continues without verifying broker {node}'s \
                              replica, because that broker's version of Raftline is too old for this check"
                         );
                     }
-                    Ok(_) | Err(_) => unverified.push(node),
+                    Ok(false) | Err(_) => unverified.push(node),
                 }
             }
 
@@ -101,7 +103,10 @@ impl CopyChecks {
             let is_down = |node: &NodeId| {
                 *node != self.broker.identity.node() && !self.broker.view.is_alive(*node)
             };
-            if unverified.len() * 2 < check.nodes.len() && unverified.iter().all(is_down) {
+            let may_skip_the_rest = check.kind == CopyCheckKind::Checksums
+                && unverified.len() * 2 < check.nodes.len()
+                && unverified.iter().all(is_down);
+            if unverified.is_empty() || may_skip_the_rest {
                 // This fails only when the broker is stopping.
                 let _ = self
                     .shards
@@ -114,32 +119,56 @@ impl CopyChecks {
         }
     }
 
-    /// Asks any broker, including this one, to verify the checksums of its replica, and returns the state of that
-    /// check.
-    async fn scrub_state_on(
+    /// Asks any broker, including this one, to check its replica. Returns whether the replica has passed the check.
+    async fn passes_on(
         self: &Arc<Self>,
         node: NodeId,
-        group: GroupId,
-        assignment: u64,
-    ) -> Result<ScrubState, InquiryError> {
-        if node == self.broker.identity.node() {
-            return Ok(self.scrub_state(group, assignment).await);
+        check: &CopyCheck,
+    ) -> Result<bool, InquiryError> {
+        let CopyCheck {
+            group, assignment, ..
+        } = *check;
+        let is_local = node == self.broker.identity.node();
+        let forwarder = &self.broker.forwarder;
+
+        match check.kind {
+            CopyCheckKind::Checksums if is_local => {
+                Ok(self.scrub_state(group, assignment).await == ScrubState::Intact)
+            }
+            CopyCheckKind::Checksums => {
+                let inquiry = Inquiry::Scrub {
+                    group: group.0,
+                    assignment,
+                };
+                let (state, _): (ScrubState, _) = forwarder.inquire(node, inquiry).await?;
+                Ok(state == ScrubState::Intact)
+            }
+            CopyCheckKind::State { end } if is_local => Ok(self.serves(group, end).await),
+            CopyCheckKind::State { end } => {
+                let inquiry = Inquiry::Serves {
+                    group: group.0,
+                    end: end.0,
+                };
+                let (serves, _) = forwarder.inquire(node, inquiry).await?;
+                Ok(serves)
+            }
         }
-
-        let inquiry = Inquiry::Scrub {
-            group: group.0,
-            assignment,
-        };
-
-        self.broker
-            .forwarder
-            .inquire(node, inquiry.clone())
-            .await
-            .map(|(state, _)| state)
     }
 
-    /// Returns true while a requested checksum check is still needed: this broker leads the partition in the same term,
-    /// and the reassignment that lowers its replication factor is unfinished.
+    /// Returns whether this broker's state machine has loaded the records below `end`, and serves. Waits briefly for that.
+    pub(crate) async fn serves(&self, group: GroupId, end: Offset) -> bool {
+        let monitor = &self.broker.machines.threads.monitor;
+        let loaded = async {
+            while !monitor.serves(group, end, self.broker.clock.monotonic()) {
+                sleep(RESULT_WAIT / 10).await;
+            }
+        };
+
+        timeout(RESULT_WAIT, loaded).await.is_ok()
+    }
+
+    /// Returns true while a requested check is still needed: this broker leads the partition in the same term, and the
+    /// reassignment is unfinished.
     fn is_awaited(&self, check: &CopyCheck) -> bool {
         let image = self.broker.view.image();
         let partition = image

@@ -26,13 +26,13 @@ pub use client::{
     FollowerDescription, LogRead, OffsetQuery, OffsetsVersion, ProduceError, ProduceRequest,
     Produced, ReplicaDescription, Reply, RequestId, ServedBy, SnapshotWrite,
 };
-pub use condition::Condition;
+pub use condition::{ChangeProgress, Condition};
 pub use controller::{
     ConfigFault, ControllerCommand, ControllerError, ControllerReply, DisplayName, LimitUnit,
     Pinning, RebuildStep, Removal, ReplicaFate, SchemaChange, SplitPhase,
 };
 pub use copies::{CopyPosition, CopyRequest, CopyStep};
-pub use effect::{CopyCheck, Effect};
+pub use effect::{CopyCheck, CopyCheckKind, Effect};
 pub use entries::ReceivedEntries;
 pub use event::{Event, FailureCause};
 pub use links::{Adoption, LinkAction, LinkCommand, LinkedTopic, Resumption};

@@ -63,6 +63,31 @@ async fn a_replica_is_no_substitute_in_the_first_moments_after_its_start() {
 }
 
 #[tokio::test]
+async fn the_only_replica_stays_until_its_replacement_has_restored_the_snapshot() {
+    let cluster = Cluster::start().await;
+    let group = cluster.create(&[1]).await;
+    group.propose("x".repeat(600_000)).await.unwrap();
+    cluster.wait_for_truncation(1).await;
+
+    cluster.faults(2).restore_fails.set(true);
+    let impatient = group.with_timeout(std::time::Duration::from_secs(2));
+    assert_eq!(
+        impatient.set_replicas([2]).await,
+        Err(raftline_embed::Error::Timeout)
+    );
+    cluster
+        .wait_for_stopped_groups(2, &[crate::cluster::GROUP])
+        .await;
+    assert_eq!(group.propose("a".into()).await, Ok(2));
+
+    group.set_replicas([1]).await.unwrap();
+    group.set_replicas([3]).await.unwrap();
+    assert_eq!(cluster.count(3).await, 2);
+
+    cluster.finish().await;
+}
+
+#[tokio::test]
 async fn the_last_replica_that_can_read_the_snapshot_is_not_safe_to_stop() {
     let mut cluster = Cluster::start().await;
     let group = cluster.create(&[3, 1, 2]).await;

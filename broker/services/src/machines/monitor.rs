@@ -127,6 +127,16 @@ impl MachineMonitor {
         })
     }
 
+    /// Returns whether a partition's machine has a correct state with all records below `end`, and has no problem.
+    pub fn serves(&self, group: GroupId, end: Offset, now: Monotonic) -> bool {
+        let Some(status) = self.statuses.lock().get(&group).and_then(Weak::upgrade) else {
+            return false;
+        };
+
+        let mut status = status.lock();
+        status.applied >= Some(end) && status.problem(now).is_none()
+    }
+
     /// Returns the Raft group of each machine, with the machine's progress if it is loading.
     pub fn loads(&self) -> Vec<(GroupId, Option<LoadProgress>)> {
         self.read_each(|status| status.loading)

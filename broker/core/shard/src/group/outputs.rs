@@ -1,6 +1,7 @@
 //! Feeds a group's Raft instance and turns its outputs into effects for the executor. Outputs that concern the
 //! partition or controller are returned as [`KindNotice`].
 
+use super::copy_check::PendingCopyCheck;
 use super::tail::{TailEntry, TailError};
 use super::{Change, Group, Stage, Turn};
 use crate::peers::Peers;
@@ -77,8 +78,9 @@ impl Group {
             return None;
         };
 
-        if self.copy_check.is_some()
-            || must_wait_for_machine(self.id, raft.membership(), wanted, turn.peers)
+        let check = self.copy_check.as_deref();
+        if check.is_some_and(PendingCopyCheck::awaits_checksums)
+            || must_wait_for_machine(self.id, raft.membership(), wanted, check, turn.peers)
         {
             return None;
         }
@@ -492,12 +494,13 @@ fn plain_entry(entry: &EntryInfo) -> Entry {
     }
 }
 
-/// Returns whether a move would remove a replica that can serve, while the state machine is stopped on a new replica or
-/// on all remaining ones. A new replica counts only once it is a learner, because it has no log to load before that.
+/// Returns whether a move would remove a replica that can serve, while the state machine is stopped or unchecked on a
+/// new replica, or is stopped on all remaining ones. A new replica counts only once it is a learner, because it has no log to load before that.
 fn must_wait_for_machine(
     group: GroupId,
     current: &Membership,
     wanted: &Membership,
+    check: Option<&PendingCopyCheck>,
     peers: &Peers,
 ) -> bool {
     let is_stopped = |node: NodeId| current.contains(node) && peers.is_machine_stopped(node, group);
@@ -508,8 +511,11 @@ fn must_wait_for_machine(
         return false;
     }
 
+    let is_unchecked = |node: NodeId| {
+        current.contains(node) && check.is_some_and(|check| check.awaits_state_of(node))
+    };
     let adds_stopped = wanted
         .data_voters()
-        .any(|node| !current.is_voter(node) && is_stopped(node));
+        .any(|node| !current.is_voter(node) && (is_stopped(node) || is_unchecked(node)));
     adds_stopped || wanted.data_voters().all(is_stopped)
 }

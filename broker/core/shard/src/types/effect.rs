@@ -255,17 +255,26 @@ pub enum Effect<P> {
     Drained,
 }
 
-/// The replicas to check for corruption, because they are the ones that remain after a partition's replication factor
-/// is lowered.
+/// The replicas to check before a reassignment removes others.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CopyCheck {
+    pub kind: CopyCheckKind,
     pub group: GroupId,
     pub topic: TopicId,
     pub index: PartitionIndex,
-    /// The assignment epoch (the partition's reassignment counter) of the reassignment that lowers the replication
-    /// factor: see [`raftline_proto::metadata::ReplicaChanges::wish`].
+    /// The assignment epoch (the partition's reassignment counter) of the waiting
+    /// reassignment: see [`raftline_proto::metadata::ReplicaChanges::wish`].
     pub assignment: u64,
     /// The term in which the requesting replica leads.
     pub term: Term,
     pub nodes: Vec<NodeId>,
+}
+
+/// The property that a [`CopyCheck`] verifies.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CopyCheckKind {
+    /// The log is intact.
+    Checksums,
+    /// The state machine has loaded the records below `end`, and serves requests.
+    State { end: Offset },
 }
