@@ -213,9 +213,11 @@ fn config(node: NodeId, shard: u32, shards: u32) -> ShardConfig {
         seed: 1,
         timings: Timings::default(),
         in_flight_bytes_max: IN_FLIGHT_BYTES_MAX,
+        producers_max: usize::MAX,
         snapshot_after: SNAPSHOT_AFTER,
         balances_new_cluster: true,
         confirms_metadata: false,
+        topic_options: <_>::default(),
         defaults: TopicDefaults::default(),
     }
 }

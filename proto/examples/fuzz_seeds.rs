@@ -184,6 +184,7 @@ fn bodies() -> Vec<EntryBody> {
         end_offset: Offset(2),
         tombstones_before: Offset(2),
         start_offset: Offset(1),
+        points: [].into(),
     };
 
     let trim = Command::TrimTo {

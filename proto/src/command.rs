@@ -10,6 +10,8 @@
 //!   6 Producers  with the state of their transactions; since feature level 12
 //!   7 LinkState  see `link_state`; since feature level 16
 //!   8 Manifest  see `manifest`; since feature level 16
+//!   9 ForgetProducers  u64 through; since feature level 18
+//!  10 Compact  as 1, then u32 count (from 1) of points: u64 through, u64 end offset, i64 time; since feature level 18
 //! ```
 //!
 //! Integers are little-endian, and each command has exactly one encoding. A new tag or field needs a new version and a
@@ -17,10 +19,12 @@
 
 use crate::cursor::{Reader, Writer};
 use crate::ids::{Index, Offset};
+use crate::limits::COMPACTION_POINTS_MAX;
 use crate::link_state::LinkState;
 use crate::manifest::ManifestChange;
 use crate::payload::PayloadError;
 use crate::producers::{self, ProducerState};
+use crate::time::Timestamp;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
@@ -40,6 +44,9 @@ pub enum Command {
         /// The log start offset as the leader knew it. It is repeated here so that compaction can drop the earlier
         /// `TrimTo` commands, which set that offset, without losing it.
         start_offset: Offset,
+        /// The times of this compaction and of earlier ones whose tombstones remain, oldest first. They are repeated
+        /// because compaction drops the earlier commands. Empty below feature level 18.
+        points: Arc<[CompactionPoint]>,
     },
     /// Deletes the records below `offset`. Readers no longer see them, and their segments may be deleted.
     TrimTo {
@@ -54,6 +61,13 @@ pub enum Command {
         /// [`PRODUCERS_MAX`](crate::limits::PRODUCERS_MAX).
         producers: Arc<[ProducerState]>,
     },
+    /// Forgets the idle idempotent producers, and lets the partition have more than
+    /// [`PRODUCERS_KEPT`](crate::limits::PRODUCERS_KEPT) until the next snapshot with no more than that. Since feature
+    /// level 18.
+    ForgetProducers {
+        /// The producers whose last write is at or below this entry are forgotten, unless they have an open transaction.
+        through: Index,
+    },
     /// A part of a snapshot of the state machine that runs on this log. Other readers ignore it. Since feature level 3.
     MachineSnapshot {
         /// The part's number within its snapshot, from 0. Other entries may lie between the parts.
@@ -67,6 +81,15 @@ pub enum Command {
     LinkState(Arc<LinkState>),
     /// A change to the list of the partition's objects in the bucket. Since feature level 16.
     Manifest(Arc<ManifestChange>),
+}
+
+/// The extent and the time of a compaction. Its tombstones expire `delete.retention.ms` after that time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct CompactionPoint {
+    pub through: Index,
+    /// The offset after the last record at or below `through`.
+    pub end_offset: Offset,
+    pub at: Timestamp,
 }
 
 /// The reason why records are deleted.
@@ -105,12 +128,21 @@ impl Command {
                 end_offset,
                 tombstones_before,
                 start_offset,
+                points,
             } => {
-                writer.u8(TAG_COMPACT);
+                writer.u8(if points.is_empty() {
+                    TAG_COMPACT
+                } else {
+                    TAG_TIMED_COMPACT
+                });
                 writer.u64(through.0);
                 writer.u64(end_offset.0);
                 writer.u64(tombstones_before.0);
                 writer.u64(start_offset.0);
+
+                if !points.is_empty() {
+                    encode_points(&mut writer, points);
+                }
             }
             Self::TrimTo { offset, reason } => {
                 let reason = match reason {
@@ -133,6 +165,10 @@ impl Command {
                     TAG_PRODUCERS
                 });
                 producers::encode(&mut writer, producers);
+            }
+            Self::ForgetProducers { through } => {
+                writer.u8(TAG_FORGET_PRODUCERS);
+                writer.u64(through.0);
             }
             Self::MachineSnapshot {
                 part,
@@ -185,11 +221,16 @@ impl Command {
         }
 
         let command = match reader.u8()? {
-            TAG_COMPACT => Self::Compact {
+            tag @ (TAG_COMPACT | TAG_TIMED_COMPACT) => Self::Compact {
                 through: Index(reader.u64()?),
                 end_offset: Offset(reader.u64()?),
                 tombstones_before: Offset(reader.u64()?),
                 start_offset: Offset(reader.u64()?),
+                points: if tag == TAG_COMPACT {
+                    Arc::default()
+                } else {
+                    decode_points(&mut reader)?
+                },
             },
             TAG_TRIM_TO => Self::TrimTo {
                 offset: Offset(reader.u64()?),
@@ -214,6 +255,9 @@ impl Command {
                     producers: producers.into(),
                 }
             }
+            TAG_FORGET_PRODUCERS => Self::ForgetProducers {
+                through: Index(reader.u64()?),
+            },
             TAG_MACHINE_SNAPSHOT => {
                 let part = reader.u32()?;
                 let is_last = match reader.u8()? {
@@ -239,6 +283,36 @@ impl Command {
     }
 }
 
+fn encode_points(writer: &mut Writer, points: &[CompactionPoint]) {
+    writer.u32(u32::try_from(points.len()).expect("the bound fits 32 bits"));
+
+    for point in points {
+        writer.u64(point.through.0);
+        writer.u64(point.end_offset.0);
+        writer.u64(point.at.get().cast_unsigned());
+    }
+}
+
+fn decode_points(reader: &mut Reader<'_>) -> Result<Arc<[CompactionPoint]>, PayloadError> {
+    let count = reader.count(COMPACTION_POINTS_MAX, 3 * size_of::<u64>())?;
+    if count == 0 {
+        return Err(PayloadError::Tag {
+            found: TAG_TIMED_COMPACT,
+        });
+    }
+
+    let mut points = Vec::with_capacity(count);
+    for _ in 0..count {
+        points.push(CompactionPoint {
+            through: Index(reader.u64()?),
+            end_offset: Offset(reader.u64()?),
+            at: Timestamp(reader.u64()?.cast_signed()),
+        });
+    }
+
+    Ok(points.into())
+}
+
 /// The maximum bytes of a payload that [`Command::stands_before_records`] reads.
 pub const PREFIX_BYTES: usize = 11;
 
@@ -250,6 +324,8 @@ const TAG_MACHINE_SNAPSHOT: u8 = 5;
 const TAG_TRANSACTIONAL_PRODUCERS: u8 = 6;
 const TAG_LINK_STATE: u8 = 7;
 const TAG_MANIFEST: u8 = 8;
+const TAG_FORGET_PRODUCERS: u8 = 9;
+const TAG_TIMED_COMPACT: u8 = 10;
 
 const REASON_AGE: u8 = 1;
 const REASON_SIZE: u8 = 2;

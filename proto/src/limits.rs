@@ -89,10 +89,15 @@ pub const METADATA_RECORDS_MAX: usize = 20_000;
 /// merged, so the number of ranges grows only with the number of groups still in use between them.
 pub const GROUP_RANGES_MAX: usize = 1 << 18;
 
-/// The maximum idempotent producers tracked per partition. The producer whose last committed batch is earliest in the
-/// log is evicted, unless it has an open transaction. That depends only on the log, so every replica evicts the same
-/// one.
-pub const PRODUCERS_MAX: usize = 2_048;
+/// The number of idempotent producers that a partition keeps however long they have been idle, if memory allows. It
+/// has more only after a [`ForgetProducers`](crate::command::Command::ForgetProducers) command.
+pub const PRODUCERS_KEPT: usize = 2_048;
+
+/// The maximum idempotent producers of one partition, whose snapshot must fit one entry. The leader refuses more.
+pub const PRODUCERS_MAX: usize = 64_000;
+
+/// The most earlier compactions whose time one compaction command repeats.
+pub const COMPACTION_POINTS_MAX: usize = 20;
 
 /// The batches remembered per idempotent producer, which is the number that Kafka's clients keep in flight (KIP-98).
 pub const BATCHES_REMEMBERED: usize = 5;

@@ -5,7 +5,7 @@ mod codec;
 pub use codec::{decode_rows, encode_rows};
 
 use crate::ids::{ClusterId, Offset, ProducerId, Term};
-use crate::limits::{MANIFEST_ROWS_MAX, PRODUCERS_MAX};
+use crate::limits::{MANIFEST_ROWS_MAX, PRODUCERS_KEPT};
 use crate::record_time::age_origin;
 use crate::time::Timestamp;
 use alloc::sync::Arc;
@@ -154,7 +154,7 @@ impl Manifest {
 
         let is_next = self.revision.number.checked_add(1) == Some(splice.revision.number);
         let is_bounded =
-            rows.len() <= MANIFEST_ROWS_MAX && splice.frontier.open.len() <= PRODUCERS_MAX;
+            rows.len() <= MANIFEST_ROWS_MAX && splice.frontier.open.len() <= PRODUCERS_KEPT;
         let is_valid = is_next && is_bounded && are_consecutive(&rows);
 
         is_valid.then(|| Self {

@@ -279,6 +279,13 @@ pub fn produce(place: PartitionName<'_>, found: &ProduceError) -> Error {
             ),
         ),
         ProduceError::Busy | ProduceError::Unverified | ProduceError::ReadOnly => busy(),
+        ProduceError::TooManyProducers => error(
+            ErrorCode::Busy,
+            format!(
+                "nothing was appended, because {place} or its leader has too many producers that wrote in the last \
+                 15 minutes. Retry later, and reuse producers"
+            ),
+        ),
         ProduceError::StaleMetadata => stale_metadata(),
         ProduceError::TransactionState => error(
             ErrorCode::InvalidTransactionState,

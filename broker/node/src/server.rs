@@ -30,6 +30,7 @@ use raftline_services::registration::{self, Addresses};
 use raftline_services::request::{ETCD, GRPC, HTTP, REDIS};
 use raftline_services::tables::TableOptions;
 use raftline_shard::config::{ShardConfig, Timings, TopicDefaults};
+use raftline_shard::topic_configs::options::TopicOptions;
 use raftline_storage::RealDisk;
 use raftline_tiering::bucket::Bucket;
 use std::net::SocketAddr;
@@ -628,8 +629,22 @@ fn connection_limits(config: &Config) -> Connections {
         http: of(HTTP),
     };
 
-    let memory_bytes = config.memory_bytes.unwrap_or_else(host::usable_memory);
-    Connections::of_this_process(&requested, memory_bytes)
+    Connections::of_this_process(&requested, memory_bytes(config))
+}
+
+/// Returns the memory from which the default limits follow.
+fn memory_bytes(config: &Config) -> u64 {
+    config.memory_bytes.unwrap_or_else(host::usable_memory)
+}
+
+/// Returns the most idempotent producers that each shard leads. One partition can always reach its own limit.
+fn producers_per_shard(config: &Config) -> usize {
+    use raftline_shard::limits::{MEMORY_BYTES_PER_PRODUCER, PRODUCERS_MAX};
+
+    let count = memory_bytes(config) / MEMORY_BYTES_PER_PRODUCER / u64::from(config.shards);
+    usize::try_from(count)
+        .unwrap_or(usize::MAX)
+        .max(PRODUCERS_MAX)
 }
 
 /// Waits until this broker's replica of the metadata group has loaded its log. The rest of the broker sees that
@@ -703,6 +718,7 @@ async fn persist_cluster_identity(identity: &Arc<Identity>, view: &NodeView) -> 
 
 fn shard_configs(config: &Config, identity: &Identity, boot: BootId) -> Vec<ShardConfig> {
     let cluster_id_seed = rand::random();
+    let producers_max = producers_per_shard(config);
     let shard = |shard| ShardConfig {
         shard,
         shards: config.shards,
@@ -728,9 +744,14 @@ fn shard_configs(config: &Config, identity: &Identity, boot: BootId) -> Vec<Shar
             ..Timings::default()
         },
         in_flight_bytes_max: raftline_shard::limits::IN_FLIGHT_BYTES_MAX,
+        producers_max,
         snapshot_after: raftline_shard::limits::SNAPSHOT_AFTER,
         balances_new_cluster: true,
         confirms_metadata: !config.stale_metadata_writes,
+        topic_options: TopicOptions::from_fn(|name| match name {
+            "segment.bytes" => config.default_segment_bytes.map(u64::cast_signed),
+            name => config.default_topic_configs.get(name),
+        }),
         defaults: TopicDefaults {
             partitions: config.default_partitions,
             replication: config.default_replication.unwrap_or(3),

@@ -18,7 +18,7 @@ use super::{
 };
 use crate::cursor::{Reader, Writer};
 use crate::ids::{ClusterId, Offset, ProducerId, Term};
-use crate::limits::{MANIFEST_ROWS_MAX, PRODUCERS_MAX};
+use crate::limits::{MANIFEST_ROWS_MAX, PRODUCERS_KEPT};
 use crate::payload::PayloadError;
 use crate::time::Timestamp;
 use alloc::sync::Arc;
@@ -232,7 +232,7 @@ impl Frontier {
         let compacted_up_to = Offset(reader.u64()?);
 
         let mut open = Vec::new();
-        for _ in 0..reader.count(PRODUCERS_MAX, 2 * size_of::<u64>())? {
+        for _ in 0..reader.count(PRODUCERS_KEPT, 2 * size_of::<u64>())? {
             open.push((ProducerId(reader.u64()?), Offset(reader.u64()?)));
         }
 

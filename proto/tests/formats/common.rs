@@ -171,16 +171,28 @@ pub fn membership() -> impl Strategy<Value = Membership> {
 
 pub fn command() -> impl Strategy<Value = Command> {
     prop_oneof![
-        (any::<u64>(), any::<u64>(), any::<u64>(), any::<u64>()).prop_map(
-            |(through, end, before, start)| {
+        (
+            any::<[u64; 4]>(),
+            proptest::collection::vec(any::<(u64, u64, i64)>(), 0..3)
+        )
+            .prop_map(|([through, end, before, start], points)| {
+                let point = |(through, end, at)| raftline_proto::command::CompactionPoint {
+                    through: Index(through),
+                    end_offset: Offset(end),
+                    at: Timestamp(at),
+                };
+
                 Command::Compact {
                     through: Index(through),
                     end_offset: Offset(end),
                     tombstones_before: Offset(before),
                     start_offset: Offset(start),
+                    points: points.into_iter().map(point).collect(),
                 }
-            }
-        ),
+            }),
+        any::<u64>().prop_map(|through| Command::ForgetProducers {
+            through: Index(through)
+        }),
         (any::<u64>(), 0..3_usize).prop_map(|(offset, nth)| {
             let reason = [TrimReason::Asked, TrimReason::Age, TrimReason::Size][nth];
             Command::TrimTo {

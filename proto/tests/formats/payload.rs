@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use raftline_proto::balancer::{BalancerState, MoveMark, MoveReason};
-use raftline_proto::command::{self, Command, TrimReason};
+use raftline_proto::command::{self, Command, CompactionPoint, TrimReason};
 use raftline_proto::cursor::{CursorError, Reader};
 use raftline_proto::entry::{
     self, EntryBody, EntryError, EntryHeader, EntryInfo, EntryKind, HEADER_BYTES,
@@ -283,11 +283,12 @@ fn a_malformed_membership_is_rejected() {
 
 #[test]
 fn commands_match_the_layout() {
-    let compact = Command::Compact {
+    let compact_with = |points: &[CompactionPoint]| Command::Compact {
         through: Index(0x0102),
         end_offset: Offset(9),
         tombstones_before: Offset(3),
         start_offset: Offset(4),
+        points: points.into(),
     };
 
     let by_hand: [&[u8]; 6] = [
@@ -298,7 +299,26 @@ fn commands_match_the_layout() {
         &[3, 0, 0, 0, 0, 0, 0, 0],
         &[4, 0, 0, 0, 0, 0, 0, 0],
     ];
+    let compact = compact_with(&[]);
     assert_eq!(compact.encode(), by_hand.concat());
+
+    let point = CompactionPoint {
+        through: Index(5),
+        end_offset: Offset(6),
+        at: Timestamp(7),
+    };
+    let timed: [&[u8]; 6] = [
+        &[1, 0, 10],
+        &by_hand[2..].concat(),
+        &[1, 0, 0, 0],
+        &[5, 0, 0, 0, 0, 0, 0, 0],
+        &[6, 0, 0, 0, 0, 0, 0, 0],
+        &[7, 0, 0, 0, 0, 0, 0, 0],
+    ];
+    assert_eq!(compact_with(&[point]).encode(), timed.concat());
+
+    let forget = Command::ForgetProducers { through: Index(5) };
+    assert_eq!(forget.encode(), [1, 0, 9, 5, 0, 0, 0, 0, 0, 0, 0]);
 
     let trim = |reason| Command::TrimTo {
         offset: Offset(5),
@@ -387,8 +407,8 @@ fn commands_match_the_layout() {
         Err(PayloadError::Version { found: 2 })
     );
 
-    let unknown = Command::decode(&[1, 0, 9]).unwrap_err();
-    assert_eq!(unknown.to_string(), "a command has the unknown type 9");
+    let unknown = Command::decode(&[1, 0, 99]).unwrap_err();
+    assert_eq!(unknown.to_string(), "a command has the unknown type 99");
 }
 
 #[test]

@@ -318,9 +318,11 @@ impl Node {
                 seed: seed ^ u64::from(number),
                 timings: plan.timings,
                 in_flight_bytes_max: plan.in_flight_bytes_max,
+                producers_max: usize::MAX,
                 snapshot_after: plan.snapshot_after,
                 balances_new_cluster: false,
-                confirms_metadata: false,
+                confirms_metadata: plan.upkeep.has_changing_topic,
+                topic_options: <_>::default(),
                 defaults: TopicDefaults::default(),
             };
 

@@ -280,6 +280,7 @@ fn command_text(command: &Command) -> String {
             end_offset,
             tombstones_before,
             start_offset,
+            points: _,
         } => format!(
             "command for the replicas to compact the records below offset {end_offset} (those in entries up \
              to {through}), and to remove tombstones below offset {tombstones_before}; log start offset \
@@ -293,6 +294,9 @@ fn command_text(command: &Command) -> String {
             };
             format!("command for the replicas to delete the records below offset {offset} ({why})")
         }
+        Command::ForgetProducers { through } => format!(
+            "command for the replicas to forget the idempotent producers that have not written after entry {through}"
+        ),
         Command::Producers { producers } if producers.is_empty() => {
             "snapshot of idempotent producers, which lists no producer".to_owned()
         }
@@ -369,6 +373,7 @@ fn command_json(command: &Command) -> String {
             end_offset,
             tombstones_before,
             start_offset,
+            points: _,
         } => format!(
             "Compact {{ through: Index({through}), end_offset: Offset({end_offset}), \
              tombstones_before: Offset({tombstones_before}), start_offset: Offset({start_offset}) }}"
@@ -382,6 +387,9 @@ fn command_json(command: &Command) -> String {
             format!("TrimTo {{ offset: Offset({offset}), reason: {reason} }}")
         }
         Command::Producers { producers } => producers_json(producers),
+        Command::ForgetProducers { through } => {
+            format!("ForgetProducers {{ through: Index({through}) }}")
+        }
         Command::Manifest(change) => manifest_text(change),
         Command::LinkState(state) => link_state_text(state),
         Command::MachineSnapshot {

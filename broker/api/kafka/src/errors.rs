@@ -22,6 +22,7 @@ pub(crate) fn produce(found: &ProduceError) -> ErrorCode {
         | ProduceError::Stopping => ErrorCode::NotLeaderOrFollower,
         ProduceError::TimedOut => ErrorCode::RequestTimedOut,
         ProduceError::Busy
+        | ProduceError::TooManyProducers
         | ProduceError::StaleMetadata
         | ProduceError::Unverified
         | ProduceError::ReadOnly => ErrorCode::NotEnoughReplicas,
@@ -157,6 +158,7 @@ mod tests {
             (ProduceError::Stopping, 6),
             (ProduceError::TimedOut, 7),
             (ProduceError::Busy, 19),
+            (ProduceError::TooManyProducers, 19),
             (ProduceError::StaleMetadata, 19),
             (
                 ProduceError::DiskFull {

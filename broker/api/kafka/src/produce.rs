@@ -499,6 +499,11 @@ ProduceError::TransactionState => {
              The code NOT_ENOUGH_REPLICAS only tells clients to retry"
                 .into()
         }
+        ProduceError::TooManyProducers => {
+            "nothing was appended, because the partition or its leader has too many producers that wrote in the last \
+             15 minutes. Retry later, and reuse producers. The code NOT_ENOUGH_REPLICAS only tells clients to retry"
+                .into()
+        }
         ProduceError::StaleMetadata => {
             "nothing was appended, because the broker has not received current metadata since its start. If this \
              persists, run `raftline cluster health`. The code NOT_ENOUGH_REPLICAS only tells clients to retry"

@@ -1,5 +1,6 @@
 //! A shard's configuration, which is fixed for the life of the process.
 
+use crate::topic_configs::options::TopicOptions;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -34,15 +35,19 @@ pub struct ShardConfig {
     /// The limit on unacknowledged bytes that a Raft leader has sent to one follower. One entry may be sent even if it
     /// exceeds the limit.
     pub in_flight_bytes_max: u64,
+    /// The most idempotent producers in the partitions that this shard leads, counted once per partition.
+    pub producers_max: usize,
     /// The number of metadata changes between snapshots: see [`SNAPSHOT_AFTER`](crate::limits::SNAPSHOT_AFTER).
     pub snapshot_after: usize,
     /// Whether a cluster that this broker founds starts with the balancer's automatic mode on.
     pub balances_new_cluster: bool,
-    /// Whether writes are rejected until [`Shard::confirm_metadata`](crate::Shard::confirm_metadata) is called.
+    /// Whether writes and linearizable reads are rejected until [`Shard::confirm_metadata`](crate::Shard::confirm_metadata) is called.
     /// Otherwise, replicas that were down while their topic was deleted can elect a leader and acknowledge records,
     /// which are deleted when the controller returns.
     pub confirms_metadata: bool,
     pub defaults: TopicDefaults,
+    /// This broker's `--default-*` options for topic configs.
+    pub topic_options: TopicOptions,
 }
 
 impl ShardConfig {
@@ -72,10 +77,12 @@ impl ShardConfig {
             seed: 1,
             timings: Timings::default(),
             in_flight_bytes_max: crate::limits::IN_FLIGHT_BYTES_MAX,
+            producers_max: usize::MAX,
             snapshot_after: crate::limits::SNAPSHOT_AFTER,
             balances_new_cluster: false,
             confirms_metadata: false,
             defaults: TopicDefaults::default(),
+            topic_options: TopicOptions::default(),
         }
     }
 }

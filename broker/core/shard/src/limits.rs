@@ -5,7 +5,7 @@ use core::ops::RangeInclusive;
 use core::time::Duration;
 
 pub use raftline_proto::limits::{
-    BATCHES_REMEMBERED, BROKER_MACHINES_MAX, MACHINE_NAME_BYTES_MAX, PRODUCERS_MAX,
+    BATCHES_REMEMBERED, BROKER_MACHINES_MAX, MACHINE_NAME_BYTES_MAX, PRODUCERS_KEPT, PRODUCERS_MAX,
 };
 pub use raftline_raft::limits::IN_FLIGHT_BYTES_MAX;
 
@@ -43,6 +43,23 @@ pub const PARKED_COMMANDS_MAX: usize = 1_024;
 /// ids of a block are lost when the broker stops.
 pub const PRODUCER_IDS_BLOCK: u64 = 1_000;
 
+/// The shortest time for which an idempotent producer is remembered after its last write. Kafka's clients stop
+/// retrying a batch after 2 to 5 minutes.
+pub const PRODUCER_MEMORY_MIN: Duration = Duration::from_mins(15);
+
+/// A broker leads one idempotent producer in one partition per this many bytes of its memory. With three replicas, the
+/// producers then take at most about a quarter of the memory.
+pub const MEMORY_BYTES_PER_PRODUCER: u64 = 4 << 10;
+
+/// How often a shard that leads too many idempotent producers looks for idle ones.
+pub const PRODUCER_SWEEP_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The feature level from which a partition keeps more than [`PRODUCERS_KEPT`] idempotent producers.
+pub const MANY_PRODUCERS_LEVEL: u32 = 18;
+
+/// The feature level from which a compaction command has the times from which tombstones expire.
+pub const TOMBSTONE_TIMES_LEVEL: u32 = 18;
+
 /// The maximum size of one fetch, regardless of the request. One whole batch is always returned.
 pub const FETCH_BYTES_MAX: u64 = 16 << 20;
 
@@ -52,7 +69,7 @@ pub const GROUP_PARTITIONS: u32 = 16;
 /// The number of partitions of `__transaction_state`, and therefore the number of transaction coordinators.
 pub const TRANSACTION_PARTITIONS: u32 = 16;
 
-/// The maximum number of open transactions in one partition. It is below [`PRODUCERS_MAX`], so that a new producer can
+/// The maximum number of open transactions in one partition. It is below [`PRODUCERS_KEPT`], so that a new producer can
 /// always evict one without an open transaction.
 pub const OPEN_TRANSACTIONS_MAX: usize = 2_000;
 
@@ -361,4 +378,4 @@ pub const PREFERRED_HEAD_START: Duration = Duration::from_secs(2);
 /// The time for which local retention relies on the uploader having found an object in the bucket.
 pub const UPLOAD_CONFIRMATION_TIME: Duration = Duration::from_secs(60);
 
-const _: () = assert!(OPEN_TRANSACTIONS_MAX < PRODUCERS_MAX);
+const _: () = assert!(OPEN_TRANSACTIONS_MAX < PRODUCERS_KEPT);

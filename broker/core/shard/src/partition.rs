@@ -12,6 +12,7 @@ pub(crate) mod machine_snapshots;
 pub(crate) mod marks;
 pub(crate) mod offset_queries;
 pub(crate) mod produce;
+pub(crate) mod producer_expiry;
 pub(crate) mod producer_snapshots;
 pub(crate) mod producers;
 pub(crate) mod record_ages;
@@ -19,6 +20,7 @@ pub(crate) mod retention;
 pub(crate) mod tier_retention;
 pub(crate) mod tiers;
 pub(crate) mod tombstone_horizon;
+pub(crate) mod tombstone_times;
 pub(crate) mod transaction_index;
 pub(crate) mod transactions;
 
@@ -38,9 +40,9 @@ use copies::Copies;
 use fetch::ParkedFetches;
 use in_sync::InSync;
 use machine_snapshots::MachineSnapshots;
-use marks::Marks;
 use offset_queries::ParkedQueries;
 use produce::Receipt;
+use producer_expiry::ProducerExpiry;
 use producers::Producers;
 use raftline_proto::ids::{Index, NodeId, PartitionIndex, TopicId};
 use raftline_proto::time::Monotonic;
@@ -59,8 +61,9 @@ pub(crate) struct Partition {
     pub is_internal: bool,
     pub producers: Producers,
     pub transactions: TransactionIndex,
-    /// Samples of when this replica reached each commit index, used to expire the state of idle idempotent producers.
-    pub producer_ages: Marks,
+    pub producer_expiry: ProducerExpiry,
+    /// The part of the shard's count of idempotent producers that stands for this partition.
+    pub counted_producers: usize,
     /// The produce requests that wait for their batch to commit.
     pub quorum: Parking<Receipt>,
     /// The produce requests that wait until a majority has their batch in memory.
@@ -96,7 +99,8 @@ impl Partition {
             is_internal: false,
             producers: Producers::default(),
             transactions: TransactionIndex::default(),
-            producer_ages: Marks::default(),
+            producer_expiry: ProducerExpiry::default(),
+            counted_producers: 0,
             quorum: Parking::default(),
             memory: Parking::default(),
             leader: Parking::default(),
@@ -130,7 +134,7 @@ impl Partition {
         match &entry.body {
             TailBody::Data(info) => self.producers.dropped(entry.id, info),
             TailBody::Command(_) => {
-                self.producers.producer_snapshot_dropped(entry.id.index);
+                self.producers.commands_dropped(entry.id.index);
                 self.copies.dropped(entry.id.index);
                 self.uploads.dropped(entry.id.index);
             }
@@ -177,7 +181,6 @@ impl Partition {
 
     /// Wakes waiting fetches and queries, after the newly committed entries have been applied.
     pub fn commit_moved<P>(&mut self, context: &mut Context<'_, '_, P>) {
-        self.note_producer_age(context);
         self.wake_fetches(context);
         self.answer_queries(context);
     }
@@ -187,6 +190,7 @@ impl Partition {
         self.received = Index::ZERO;
         self.forget_rounds();
         self.catch_up = CatchUp::default();
+        self.producer_expiry.check_soon();
         self.compaction.check_soon();
         self.retention.check_soon();
     }

@@ -209,7 +209,7 @@ impl Replica {
     /// accumulated messages.
     pub fn end_turn<P>(&mut self, feature_level: u32, turn: &mut Turn<'_, P>) {
         self.group.follow_recovery(turn);
-        if let Some(partition) = self.kind.partition() {
+        if let GroupKind::Partition(partition) = &self.kind {
             self.group.request_verification(partition, turn);
         }
 
@@ -658,7 +658,10 @@ mod tests {
             admission: WriteAdmission {
                 disk: DiskSpace::Enough,
                 draining: false,
+                has_too_many_producers: false,
+                feature_level: crate::limits::FEATURE_LEVEL_MAX,
                 has_stale_metadata: false,
+                may_clean_up: true,
             },
             peers: &peers,
             outputs: &mut outputs,

@@ -8,8 +8,10 @@ mod events;
 mod leader_shedding;
 mod liveness;
 mod preferred_leaders;
+mod producer_count;
 mod reconcile;
 mod timers;
+mod topic_changes;
 mod turn_end;
 
 use crate::config::ShardConfig;
@@ -38,12 +40,14 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use drain::Drain;
 use preferred_leaders::PreferredTransfers;
+use producer_count::ProducerCount;
 use raftline_proto::entry::ProducerBatch;
 use raftline_proto::group_map::GroupMap;
 use raftline_proto::ids::{GroupId, Index, NodeId};
 use raftline_proto::time::{Monotonic, Now};
 use raftline_raft::types::{Message, Output};
 use timers::{Priority, Timers};
+use topic_changes::Confirmations;
 use turn_end::DirtyGroups;
 
 /// A set of Raft groups, driven as a pure function from events to effects.
@@ -56,6 +60,7 @@ pub struct Shard {
     pub(crate) peers: Peers,
     pacer: Pacer,
     produce_rate: ProduceRate,
+    producer_count: ProducerCount,
     acknowledgements: Acknowledgements,
     /// The Raft groups whose files were found at startup, and that the metadata has not yet shown to be in use or
     /// deleted.
@@ -71,6 +76,9 @@ pub struct Shard {
     pub(crate) image: Arc<MetadataImage>,
     /// The index passed to [`Shard::confirm_metadata`].
     pub(crate) confirmed_at: Option<Index>,
+    confirmations: Confirmations,
+    /// Whether the topics' configs are current enough for retention and compaction.
+    may_clean_up: bool,
     /// The partitions that have not been checked for expired records yet, in the current pass over all partitions.
     retaining: BTreeSet<GroupId>,
     pub(crate) disk: DiskSpace,
@@ -103,12 +111,15 @@ impl Shard {
             peers: Peers::new(config.node),
             pacer: Pacer::default(),
             produce_rate: ProduceRate::default(),
+            producer_count: ProducerCount::default(),
             acknowledgements: Acknowledgements::default(),
             found: BTreeSet::new(),
             ignored_image: None,
             followed: config.joined.map_or(Index::ZERO, |joined| joined.applied),
             image: Arc::new(MetadataImage::default()),
             confirmed_at: None,
+            confirmations: Confirmations::default(),
+            may_clean_up: false,
             retaining: BTreeSet::new(),
             disk: DiskSpace::Enough,
             shedding_due: None,
@@ -121,7 +132,8 @@ impl Shard {
     }
 
     /// Reports that the metadata through `index` includes every change from before the broker's start. With
-    /// [`ShardConfig::confirms_metadata`], partitions accept writes only once the shard has that metadata.
+    /// [`ShardConfig::confirms_metadata`], partitions accept writes and linearizable reads only once the shard has that
+    /// metadata.
     pub fn confirm_metadata(&mut self, index: Index) {
         self.confirmed_at = Some(index);
     }
@@ -202,6 +214,7 @@ impl Shard {
             self.handle(now, Event::Tick, effects);
         }
 
+        self.limit_producers(now, effects);
         self.end_turn(now, effects);
     }
 
@@ -426,9 +439,10 @@ impl Shard {
                 group.is_commit_save_due = false;
                 // Most groups stay idle now. A busy one allocates its buffers again, once per interval.
                 group.tail.free_unused();
-                kind.partition_mut()
-                    .into_iter()
-                    .for_each(Partition::free_unused);
+                if let Some(partition) = kind.partition_mut() {
+                    partition.free_unused();
+                    partition.note_producer_age(&group.tail, now);
+                }
             }
         }
 

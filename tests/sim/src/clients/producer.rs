@@ -392,6 +392,7 @@ impl Producer {
                 self.resend(number, self.leader, AttemptOutcome::Unknown, around, wishes)
             }
             ProduceError::Busy
+            | ProduceError::TooManyProducers
             | ProduceError::StaleMetadata
             | ProduceError::DiskFull { .. }
             | ProduceError::Stopping => {

@@ -195,7 +195,9 @@ pub fn digest(header: EntryHeader, entry: &[u8]) -> Result<Digest, String> {
             Command::TrimTo { offset, .. } => (None, Some(CommandFact::DeleteBelow(offset))),
             Command::Producers { .. } => (None, Some(CommandFact::Producers)),
             Command::LinkState(state) => (None, Some(CommandFact::Link(*state))),
-            Command::MachineSnapshot { .. } | Command::Manifest(_) => (None, None),
+            Command::ForgetProducers { .. }
+            | Command::MachineSnapshot { .. }
+            | Command::Manifest(_) => (None, None),
         },
         _ => (None, None),
     };

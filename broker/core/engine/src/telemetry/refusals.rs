@@ -51,7 +51,10 @@ fn reason(reply: &Reply) -> Option<&'static str> {
             ProduceError::UnknownGroup => "unknown_partition",
             ProduceError::NotLeader { .. } => "not_leader",
             ProduceError::LeadershipLost { .. } | ProduceError::TimedOut => "outcome_unknown",
-            ProduceError::Busy | ProduceError::ReadOnly | ProduceError::StaleMetadata => "busy",
+            ProduceError::Busy
+            | ProduceError::TooManyProducers
+            | ProduceError::ReadOnly
+            | ProduceError::StaleMetadata => "busy",
             ProduceError::DiskFull { .. } => "disk_full",
             ProduceError::TooLarge { .. } => "too_large",
             ProduceError::OutOfOrderSequence { .. } => "out_of_order_sequence",

@@ -92,6 +92,11 @@ impl Partition {
                 )
             }
             Admission::Append => {
+                if let Err(why) = self.admit_producer(&request, context) {
+                    context.effect(refuse(request.request, why));
+                    return;
+                }
+
                 let base_offset = context.tail().end_offset();
                 let max_timestamp = request.batch.max_timestamp;
                 let start_offset = context.tail().start_offset();

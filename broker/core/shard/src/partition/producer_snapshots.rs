@@ -9,8 +9,7 @@
 
 use super::Partition;
 use super::copies::LoggedState;
-use super::marks::Mark;
-use super::producers::{EXPIRATION, SnapshotPosition};
+use super::producers::SnapshotPosition;
 use super::retention::PendingTrim;
 use super::tiers::LoggedManifest;
 use crate::group::context::Context;
@@ -20,7 +19,6 @@ use raftline_proto::command::Command;
 use raftline_proto::entry::EntryBody;
 use raftline_proto::ids::{Index, Offset};
 use raftline_proto::producers::ProducerState;
-use raftline_proto::time::Monotonic;
 use raftline_raft::types::ProposeError;
 
 impl Partition {
@@ -120,30 +118,12 @@ impl Partition {
         has_state.then(|| self.committed_snapshot().map_or(first, |place| place.index))
     }
 
-    /// Records when the last applied entry was reached. These times determine when idle idempotent producers expire.
-    pub fn note_producer_age<P>(&mut self, context: &Context<'_, '_, P>) {
-        let tail = context.tail();
-        let now = context.now().monotonic;
-        let index = tail.applied();
-        let end_offset = tail.high_watermark();
-        self.producer_ages.note(
-            Mark {
-                index,
-                end_offset,
-                at: now,
-            },
-            EXPIRATION,
-        );
-
-        self.expired_through(now);
-    }
-
     fn propose_producer_snapshot<P>(
         &mut self,
         context: &mut Context<'_, '_, P>,
     ) -> Result<(), ProposeError> {
         let expired = self.expired_through(context.now().monotonic);
-        let producers = self.producers.to_snapshot(expired);
+        let producers = self.producers.to_snapshot(Some(expired));
         context.propose(EntryBody::Command(Command::Producers { producers }), None)?;
 
         if let Some(logged) = self.copies.last() {
@@ -189,6 +169,9 @@ impl Partition {
             {
                 self.producers.producer_snapshot_appended(place, producers);
             }
+            Command::ForgetProducers { through } => {
+                self.producers.sweep_appended(place.index, *through);
+            }
             Command::Manifest(change) => self.uploads.appended(place, change),
             Command::LinkState(state) => self.copies.appended(place, **state),
             Command::Producers { .. }
@@ -196,15 +179,6 @@ impl Partition {
             | Command::TrimTo { .. }
             | Command::MachineSnapshot { .. } => {}
         }
-    }
-
-    /// Returns the last entry that is older than the producer expiration. Producers that have not written since then
-    /// expire.
-    fn expired_through(&mut self, now: Monotonic) -> Option<Index> {
-        let expired = self.producer_ages.older(EXPIRATION, now, Index(u64::MAX))?;
-        // The latest mark that is old enough supersedes all earlier ones.
-        self.producer_ages.forget(|mark| mark.index < expired.index);
-        Some(expired.index)
     }
 }
 

@@ -14,9 +14,9 @@
 //! 2. A replica restarts with commit index 95. Its folded state expects sequence 214.
 //! 3. It is elected, and receives sequence 216 before its first entry commits. The snapshot shows that 216 is next.
 //!
-//! A retry is recognised if it is one of its producer's last five batches, fewer than [`PRODUCERS_MAX`] other producers
-//! have written since, and the producer has written within [`EXPIRATION`]. An expired producer is omitted from the next
-//! snapshot, so every replica forgets it at the same entry. An unknown producer may start at any sequence (KIP-360).
+//! A retry is recognised if it is one of its producer's last five batches, and the producer is not forgotten. The leader
+//! decides when that happens (`producer_expiry.rs`), so every replica forgets a producer at the same entry. An unknown
+//! producer may start at any sequence (KIP-360).
 //!
 //! The state also holds each producer's open transaction and last marker. `transactions.rs` builds on them.
 
@@ -29,7 +29,6 @@ pub(crate) use table::TransactionChange;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-use core::time::Duration;
 use raftline_proto::entry::{BatchInfo, ProducerBatch};
 use raftline_proto::ids::{EntryId, Index, Offset, ProducerId};
 use raftline_proto::ordering::{CollectOrdered, Order};
@@ -48,6 +47,15 @@ pub(crate) struct Producers {
     snapshot: Option<SnapshotPosition>,
     /// The snapshots of the idempotent producers' state that are appended to the log but not committed, oldest first.
     pending_snapshots: VecDeque<Snapshot>,
+    /// The uncommitted commands that forget idle producers, oldest first.
+    pending_sweeps: VecDeque<Sweep>,
+}
+
+/// A command at `index` that forgets the producers that are idle since the entry `through`.
+#[derive(Clone, Copy, Debug)]
+struct Sweep {
+    index: Index,
+    through: Index,
 }
 
 /// The position in the log of a snapshot of the idempotent producers' state.
@@ -155,6 +163,17 @@ impl Producers {
         });
     }
 
+    /// Tracks an uncommitted command at `index` that forgets the producers that are idle since the entry `through`.
+    pub fn sweep_appended(&mut self, index: Index, through: Index) {
+        self.pending_sweeps.push_back(Sweep { index, through });
+    }
+
+    /// Applies a committed command at `index` that forgets the producers that are idle since the entry `through`.
+    pub fn sweep_committed(&mut self, index: Index, through: Index) {
+        self.pending_sweeps.retain(|sweep| sweep.index > index);
+        self.committed.forget(through);
+    }
+
     /// Forgets a batch that was truncated from the log.
     pub fn dropped(&mut self, entry: EntryId, info: &BatchInfo) {
         let Some(stamp) = info.producer else { return };
@@ -174,9 +193,10 @@ impl Producers {
         }
     }
 
-    /// Forgets the snapshots of the idempotent producers' state at `index` and later, which were truncated from the
-    /// log.
-    pub fn producer_snapshot_dropped(&mut self, index: Index) {
+    /// Forgets the snapshots and sweeps at `index` and later, which were truncated from the log.
+    pub fn commands_dropped(&mut self, index: Index) {
+        self.pending_sweeps.retain(|sweep| sweep.index < index);
+
         while self
             .pending_snapshots
             .back()
@@ -245,11 +265,11 @@ impl Producers {
     /// unless they have an open transaction.
     pub fn to_snapshot(&self, expired: Option<Index>) -> Arc<[ProducerState]> {
         let mut folded = ProducerTable::default();
-        folded.replace(
-            self.pending_snapshots
-                .back()
-                .map_or(self.committed.producers(), |it| &it.producers),
-        );
+        folded.replace(self.settled_states());
+        if self.is_growing() {
+            let swept = self.pending_sweeps.iter().map(|sweep| sweep.through).max();
+            folded.forget(swept.unwrap_or_default());
+        }
 
         let pending = self
             .pending
@@ -263,9 +283,46 @@ impl Producers {
         }
 
         let is_kept = |producer: &&ProducerState| {
-            producer.open().is_some() || Some(producer.last_write().0.index) > expired
+            expired.is_none_or(|through| !table::is_idle(producer, through))
         };
         folded.producers().iter().filter(is_kept).cloned().collect()
+    }
+
+    /// Returns an upper bound on the number of producers once the whole log is committed.
+    pub fn count_bound(&self) -> usize {
+        self.settled_states().len() + self.pending.len()
+    }
+
+    /// Returns whether a new producer at the end of the log evicts no other, even beyond
+    /// [`PRODUCERS_KEPT`](crate::limits::PRODUCERS_KEPT).
+    pub fn is_growing(&self) -> bool {
+        let last_sweep = self.pending_sweeps.back();
+        match self.pending_snapshots.back() {
+            Some(snapshot) => {
+                table::grows_after_snapshot(&snapshot.producers)
+                    || last_sweep.is_some_and(|sweep| sweep.index > snapshot.place.index)
+            }
+            None => self.committed.is_growing() || last_sweep.is_some(),
+        }
+    }
+
+    /// Returns the last write of the newest producer that is idle since the entry `through`, among those that can be
+    /// forgotten, oldest first, without leaving fewer than `kept`.
+    pub fn last_idle_write(&self, through: Index, kept: usize) -> Option<Index> {
+        let states = self.settled_states();
+        let surplus = states.len().saturating_sub(kept);
+        if surplus == 0 {
+            return None;
+        }
+
+        let mut writes: Vec<Index> = states
+            .iter()
+            .filter(|producer| table::is_idle(producer, through))
+            .map(|producer| producer.last_write().0.index)
+            .collect();
+        writes.order_by_key(|index| *index);
+        writes.truncate(surplus);
+        writes.pop()
     }
 
     /// Returns true if the log has no producer state, committed or not.
@@ -370,15 +427,17 @@ impl Producers {
             })
     }
 
-    /// Returns a producer's state in the last uncommitted snapshot, or in the committed state if there is no such
-    /// snapshot.
+    /// Returns the last uncommitted snapshot, or the committed state if there is no such snapshot.
+    fn settled_states(&self) -> &[ProducerState] {
+        self.pending_snapshots
+            .back()
+            .map_or(self.committed.producers(), |snapshot| &snapshot.producers)
+    }
+
+    /// Returns a producer's state in [`Producers::settled_states`].
     fn settled(&self, id: ProducerId) -> Option<&ProducerState> {
-        match self.pending_snapshots.back() {
-            Some(snapshot) => table::find(&snapshot.producers, id)
-                .ok()
-                .map(|nth| &snapshot.producers[nth]),
-            None => self.committed.get(id),
-        }
+        let states = self.settled_states();
+        table::find(states, id).ok().map(|nth| &states[nth])
     }
 
     /// Returns a producer's uncommitted writes that [`Producers::settled`] does not include, oldest first.
@@ -408,7 +467,3 @@ impl Head {
         }
     }
 }
-
-/// An idempotent producer that has not written for this long is forgotten when the leader next writes a snapshot of the
-/// producers' state. This is Kafka's default for `producer.id.expiration.ms`.
-pub(crate) const EXPIRATION: Duration = Duration::from_secs(24 * 3600);

@@ -174,6 +174,9 @@ impl Shard {
     pub(crate) fn admission(&self, group: GroupId) -> WriteAdmission {
         WriteAdmission {
             disk: self.disk,
+            may_clean_up: self.may_clean_up,
+            has_too_many_producers: self.producer_count.total >= self.config.producers_max,
+            feature_level: self.image.feature_level,
             draining: self.drain.as_ref().is_some_and(|it| it.covers(group)),
             has_stale_metadata: self.config.confirms_metadata
                 && self.confirmed_at.is_none_or(|at| self.image.applied < at),

@@ -49,6 +49,7 @@ impl Shard {
             }
         }
 
+        self.confirm_topic_changes();
         self.end_drain(now, effects);
     }
 
@@ -69,6 +70,7 @@ impl Shard {
         };
         replica.group.is_dirty = false;
         replica.end_turn(self.image.feature_level, &mut turn);
+        self.producer_count.update(replica);
 
         if replica.group.is_of_old_epoch() {
             return self.replace_with_empty(now, id, effects);

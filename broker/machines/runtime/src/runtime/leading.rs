@@ -115,6 +115,10 @@ impl<M: Machine> Runtime<M> {
                  persists, run `raftline cluster health`"
                     .into(),
             ),
+            Err(ProduceError::TooManyProducers) => (
+                Abort::Rejected,
+                "the partition has too many producers that wrote in the last 15 minutes".into(),
+            ),
             Err(ProduceError::StaleMetadata) => (
                 Abort::Rejected,
                 "the broker has not received current metadata since its start. If this persists, run \

@@ -1,6 +1,7 @@
 //! Produce: acknowledgements, and the error code for each kind of invalid request.
 
-use crate::common::{batch, create};
+use crate::common::cluster::Cluster;
+use crate::common::{batch, create, leaders};
 use crate::kafka::client::{Connection, SingleBroker, batches, produce};
 use bytes::Bytes;
 use kafka_protocol::messages::produce_response::BatchIndexAndErrorMessage;
@@ -293,6 +294,53 @@ async fn idempotent_retry_gets_the_original_offset_after_a_restart() {
     lone.stop().await;
 }
 
+/// Sends the first batch of each producer, and returns the error codes and offsets.
+async fn first_batches(connection: &mut Connection, producers: i64) -> Vec<(i16, i64)> {
+    let ids: Vec<i64> = (0..producers).collect();
+    let mut results = Vec::new();
+
+    for ids in ids.chunks(200) {
+        let mut sent = Vec::new();
+        for id in ids {
+            let request = produce(-1, "t", 0, idempotent(*id, 0, 0, &["a"]));
+            sent.push(connection.send(9, &request).await);
+        }
+        for correlation_id in sent {
+            let response = connection.answer::<ProduceRequest>(9, correlation_id).await;
+            let produced = &response.responses[0].partition_responses[0];
+            results.push((produced.error_code, produced.base_offset));
+        }
+    }
+
+    results
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn thousands_of_producers_retry_through_a_leader_change_without_a_duplicate() {
+    const PRODUCERS: i64 = 3000;
+
+    let directory = tempfile::tempdir().unwrap();
+    let mut cluster = Cluster::start_kafka(directory.path(), 3, &[]).await;
+    create(&mut cluster.client(1), "t", 1, &[]).await;
+    let leader = leaders(&mut cluster.client(1), "t").await[0] as usize;
+    let expected: Vec<(i16, i64)> = (0..PRODUCERS).map(|offset| (0, offset)).collect();
+    assert!(first_batches(&mut cluster.connect(leader).await, PRODUCERS).await == expected);
+
+    cluster.stop_node(leader).await;
+    let successor = raftline_wait::eventually_async("another leader", async || {
+        let found = leaders(&mut cluster.client(leader % 3 + 1), "t").await[0] as usize;
+        (found != leader).then_some(found)
+    })
+    .await;
+
+    let mut connection = cluster.connect(successor).await;
+    assert!(first_batches(&mut connection, PRODUCERS).await == expected);
+    assert_eq!(end(&mut connection).await, PRODUCERS);
+
+    drop(connection);
+    cluster.stop().await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_partition_of_a_request_gets_its_own_result() {
     let lone = SingleBroker::with_topic("t", 2).await;
@@ -362,6 +410,43 @@ async fn response_identifies_the_invalid_record() {
     }
 
     assert_eq!(end(&mut connection).await, 0);
+    lone.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_tombstone_expires_although_its_broker_keeps_restarting() {
+    const FLAGS: [&str; 1] = ["--cleanup-interval-ms=100"];
+    const UPTIME: Duration = Duration::from_secs(5);
+
+    let mut lone = SingleBroker::with_flags(&FLAGS).await;
+    let configs = [
+        ("cleanup.policy", "compact"),
+        ("max.compaction.lag.ms", "1"),
+        ("delete.retention.ms", "6000"),
+    ];
+    create(&mut lone.broker.client, "t", 1, &configs).await;
+
+    let mut connection = lone.connect().await;
+    for (key, value) in [(&b"gone"[..], None), (b"kept", Some(&b"value"[..]))] {
+        let mut builder = Builder::new(Codec::None);
+        builder.push(Timestamp(0), Some(key), value, &[]).unwrap();
+        assert_eq!(answer(&mut connection, builder.build()).await, 0);
+    }
+
+    for restarts in 0.. {
+        assert!(restarts < 6, "the tombstone stays");
+        let removal = raftline_wait::eventually_async("the removal", async || {
+            batches(&connection.fetch(12, "t", 0, 0).await) == [(1, 1)]
+        });
+        if tokio::time::timeout(UPTIME, removal).await.is_ok() {
+            break;
+        }
+
+        lone = lone.restart_with("t", &FLAGS).await;
+        connection = lone.connect().await;
+    }
+
+    drop(connection);
     lone.stop().await;
 }
 

@@ -1,6 +1,6 @@
 //! Folds batches and markers, in log order, into the state of their producers.
 
-use crate::limits::{BATCHES_REMEMBERED, PRODUCERS_MAX};
+use crate::limits::{BATCHES_REMEMBERED, PRODUCERS_KEPT, PRODUCERS_MAX};
 use alloc::vec::Vec;
 use raftline_proto::entry::{BatchInfo, ProducerBatch};
 use raftline_proto::ids::{EntryId, Index, Offset, ProducerId};
@@ -17,6 +17,8 @@ pub(super) struct ProducerTable {
     producers: Vec<ProducerState>,
     /// The highest index at which an evicted producer wrote.
     evicted_through: Index,
+    /// Whether the table grows beyond [`PRODUCERS_KEPT`], because the leader decides when to forget producers.
+    is_growing: bool,
 }
 
 /// An idempotent producer's batch or marker, and its position in the log.
@@ -48,12 +50,20 @@ impl ProducerTable {
     /// Replaces the state with a snapshot's.
     pub fn replace(&mut self, producers: &[ProducerState]) {
         self.producers = producers.to_vec();
+        self.is_growing = grows_after_snapshot(producers);
     }
 
-    pub fn get(&self, id: ProducerId) -> Option<&ProducerState> {
-        find(&self.producers, id)
-            .ok()
-            .map(|nth| &self.producers[nth])
+    pub fn is_growing(&self) -> bool {
+        self.is_growing
+    }
+
+    /// Forgets the producers that are idle since the entry `through`, and lets the table grow.
+    pub fn forget(&mut self, through: Index) {
+        self.producers
+            .retain(|producer| !is_idle(producer, through));
+        self.producers.shrink_to(2 * self.producers.len());
+        self.evicted_through = self.evicted_through.max(through);
+        self.is_growing = true;
     }
 
     pub fn fold(&mut self, id: ProducerId, write: &Write) -> Option<TransactionChange> {
@@ -62,14 +72,20 @@ impl ProducerTable {
     }
 
     /// Inserts a new producer and returns its position. At the limit, evicts the producer that wrote least recently
-    /// among those without an open transaction. Leaders limit the open transactions, so there always is one.
+    /// among those without an open transaction. Leaders limit the open transactions, so there always is one. Since
+    /// feature level 18, only batches that a link copies reach the limit.
     fn add(&mut self, id: ProducerId) -> usize {
         let rank = |nth: &usize| {
             let producer = &self.producers[*nth];
             (producer.open().is_some(), producer.last_write().0.index)
         };
 
-        if self.producers.len() >= PRODUCERS_MAX
+        let count_max = if self.is_growing {
+            PRODUCERS_MAX
+        } else {
+            PRODUCERS_KEPT
+        };
+        if self.producers.len() >= count_max
             && let Some(oldest) = (0..self.producers.len()).min_by_key(rank)
         {
             let (last, _) = self.producers.remove(oldest).last_write();
@@ -154,6 +170,16 @@ impl Write {
         producer.transaction.get_or_insert_default().open = Some(start);
         Some(TransactionChange::Opened(start))
     }
+}
+
+/// Returns whether a table that was restored from this snapshot grows beyond [`PRODUCERS_KEPT`].
+pub(super) const fn grows_after_snapshot(producers: &[ProducerState]) -> bool {
+    producers.len() > PRODUCERS_KEPT
+}
+
+/// Returns whether a producer has no open transaction and has not written after the entry `through`.
+pub(super) fn is_idle(producer: &ProducerState, through: Index) -> bool {
+    producer.open().is_none() && producer.last_write().0.index <= through
 }
 
 /// Returns the state of a producer before its first write.

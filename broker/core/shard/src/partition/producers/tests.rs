@@ -1,7 +1,7 @@
 //! Tests of sequence checks, eviction and snapshots for idempotent producers.
 
 use super::*;
-use crate::limits::PRODUCERS_MAX;
+use crate::limits::PRODUCERS_KEPT;
 use alloc::vec::Vec;
 use raftline_proto::ids::Term;
 use raftline_proto::time::Timestamp;
@@ -163,7 +163,7 @@ fn an_uncommitted_epoch_fences_older_epochs_immediately() {
 #[test]
 fn the_producer_that_wrote_least_recently_is_evicted() {
     let mut producers = Producers::default();
-    let count = PRODUCERS_MAX as u64;
+    let count = PRODUCERS_KEPT as u64;
     for id in 0..count {
         commit(&mut producers, 1 + id, &batch_of(ProducerId(id), 0, 0, 1));
     }
@@ -177,9 +177,9 @@ fn the_producer_that_wrote_least_recently_is_evicted() {
     );
 
     let folded = &producers.committed;
-    assert_eq!(folded.producers().len(), PRODUCERS_MAX);
-    assert!(folded.get(ProducerId(1)).is_none());
-    assert!(folded.get(ProducerId(0)).is_some());
+    assert_eq!(folded.producers().len(), PRODUCERS_KEPT);
+    assert!(producers.settled(ProducerId(1)).is_none());
+    assert!(producers.settled(ProducerId(0)).is_some());
     assert_eq!(
         producers.check_sequence(&batch_of(ProducerId(1), 0, 44, 1)),
         Verdict::Append,
@@ -297,7 +297,7 @@ fn an_uncommitted_snapshot_is_used_to_check_batches() {
 
     // A truncated snapshot has no effect.
     producers.dropped(entry(6), &batch(0, 4, 1));
-    producers.producer_snapshot_dropped(Index(5));
+    producers.commands_dropped(Index(5));
     assert_eq!(producers.last_snapshot(), None);
     assert_eq!(
         (known(&producers, 3), known(&producers, 2)),

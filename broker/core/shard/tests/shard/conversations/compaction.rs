@@ -307,6 +307,36 @@ fn tombstones_are_removed_once_they_are_old_and_on_every_replica() {
 }
 
 #[test]
+fn tombstones_expire_although_the_brokers_keep_restarting() {
+    // Later compactions remove the command that first covered the tombstone.
+    for keeps_writing in [false, true] {
+        let (mut world, group) = compacted_topic(&[("delete.retention.ms", "600000")]);
+        update(&mut world, group);
+        world.produce(group, "gone=").expect("acknowledged");
+        world.produce(group, "c=1").expect("acknowledged");
+
+        let mut kept = Vec::new();
+        for _ in 0..4 {
+            if keeps_writing {
+                update(&mut world, group);
+            }
+            world.run_for(Duration::from_secs(240));
+            kept.push(left(&mut world, group).contains(&(20, "gone=".to_owned())));
+
+            for node in [N1, N2, N3] {
+                world.end(node, End::PowerCut);
+            }
+            for node in [N1, N2, N3] {
+                world.start(node);
+            }
+        }
+
+        assert_eq!(kept, [true, true, false, false]);
+        world.assert_no_alarms();
+    }
+}
+
+#[test]
 fn a_tombstone_is_kept_for_a_replica_that_lost_power_just_after_acknowledging_it() {
     let (mut world, group) = compacted_topic(&[]);
     update(&mut world, group);
@@ -479,6 +509,7 @@ fn a_new_leader_continues_from_the_last_compaction_point() {
             Command::Compact { end_offset, .. } => *end_offset,
             Command::TrimTo { .. }
             | Command::Producers { .. }
+            | Command::ForgetProducers { .. }
             | Command::LinkState(_)
             | Command::Manifest(_)
             | Command::MachineSnapshot { .. } => {

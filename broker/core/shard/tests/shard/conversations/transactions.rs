@@ -4,7 +4,9 @@ use crate::conversations::node::Answer;
 use crate::conversations::world::{End, N1, N2, N3, World};
 use raftline_proto::ids::{GroupId, NodeId, Offset, PartitionIndex, ProducerId};
 use raftline_proto::transactions::{BatchRole, Isolation, Marker, Outcome, Producer, Serial};
-use raftline_shard::limits::{ABORTED_PER_READ, OPEN_TRANSACTIONS_MAX, PRODUCERS_MAX};
+use raftline_shard::limits::{
+    ABORTED_PER_READ, OPEN_TRANSACTIONS_MAX, PRODUCER_MEMORY_MIN, PRODUCERS_KEPT,
+};
 use raftline_shard::types::{
     ControllerCommand, DeleteUpTo, Durability, Event, FetchRequest, Precondition, ProduceError,
     Produced, Reply, RequestId, ServedBy,
@@ -236,7 +238,12 @@ fn the_previous_transactions_marker_hides_no_later_end() {
     // The transaction's own marker is forgotten, so a late duplicate of the previous one is appended.
     let (mut partition, verified) = verified_during_the_previous_marker(Outcome::Commit);
     partition.end((7, 2, 2), Outcome::Abort);
-    for id in 100..=100 + PRODUCERS_MAX as u64 {
+    let last = 100 + PRODUCERS_KEPT as u64;
+    for id in 100..=last {
+        if id == last {
+            partition.world.run_for(PRODUCER_MEMORY_MIN * 2);
+        }
+
         let group = partition.group;
         partition
             .world
@@ -449,7 +456,8 @@ fn open_transactions_are_never_evicted_and_their_number_is_limited() {
         .collect();
     assert_eq!(errors, [ProduceError::Busy]);
 
-    for id in open_max..=PRODUCERS_MAX as u64 + 10 {
+    it.world.run_for(PRODUCER_MEMORY_MIN * 2);
+    for id in open_max..=PRODUCERS_KEPT as u64 + 10 {
         it.world
             .produce_with(it.group, "r", (id, 0, 0))
             .expect("acknowledged");

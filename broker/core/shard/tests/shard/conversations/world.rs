@@ -44,6 +44,8 @@ pub enum PeerMessage {
 }
 
 pub struct World {
+    /// The limit on idempotent producers of the nodes that start from now on.
+    pub producers_max: usize,
     pub nodes: BTreeMap<NodeId, Node>,
     pub now: Monotonic,
     /// The messages in flight, by delivery time and sequence number.
@@ -103,6 +105,7 @@ impl World {
             alarms: Vec::new(),
             reports: Vec::new(),
             holds_reports: false,
+            producers_max: usize::MAX,
             drained: 0,
             requests: 0,
             boots: 0,
@@ -155,6 +158,7 @@ impl World {
         let boot = BootId(self.boots);
         let now = self.clock();
         let joined = self.joined.get(&id).copied();
+        let producers_max = self.producers_max;
         let config = |shard| ShardConfig {
             shard,
             shards: SHARDS,
@@ -168,9 +172,11 @@ impl World {
             seed: u64::from(id.get()) * 1_000_003,
             timings: Timings::default(),
             in_flight_bytes_max: raftline_shard::limits::IN_FLIGHT_BYTES_MAX,
+            producers_max,
             snapshot_after: 12,
             balances_new_cluster: false,
             confirms_metadata: false,
+            topic_options: <_>::default(),
             defaults: TopicDefaults::default(),
         };
 
