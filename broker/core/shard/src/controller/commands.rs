@@ -6,7 +6,7 @@ use super::placement::Fitness;
 use super::plan::plan;
 use super::situation::{Plan, Quorum, Situation};
 use super::{
-    Controller, DownVoter, answer, at_round, balancer, feature_levels, internal_replicas,
+    Controller, DownVoter, answer, at_round, balancer, default_replication, feature_levels,
     leader_balance, rebuilds, recovery,
 };
 use crate::group::context::Context;
@@ -249,7 +249,7 @@ impl Controller {
 
         while let Some(image) = &self.planned
             && let Some(records) =
-                internal_replicas::next_addition(situation(image, context), configured)
+                default_replication::next_addition(situation(image, context), configured)
         {
             // If the proposal fails as busy, it is retried at the end of the next turn.
             if self.propose_records(records, context).is_err() {
