@@ -196,6 +196,13 @@ fn records_without_a_time_age_from_their_arrival_in_both_tiers() {
 #[test]
 fn a_time_in_microseconds_ages_from_its_arrival_and_health_names_the_topic() {
     let cluster = start(&[]);
+    run(
+        &cluster,
+        &format!(
+            "topic alter t -c message.timestamp.after.max.ms={}",
+            i64::MAX
+        ),
+    );
     produce_at(&cluster, now_ms() * 1000);
     produce_at(&cluster, now_ms());
     produce_at(&cluster, now_ms() + 365 * DAY_MS);
@@ -225,7 +232,31 @@ fn a_time_in_microseconds_ages_from_its_arrival_and_health_names_the_topic() {
 }
 
 #[test]
-fn a_reset_returns_to_the_brokers_option() {
+fn a_record_from_the_future_is_rejected() {
+    let cluster = start(&[]);
+
+    for codec in ["none", "lz4"] {
+        let arguments = [
+            "produce",
+            "t",
+            "-z",
+            codec,
+            "--timestamp",
+            "@2099-01-01T00:00:00Z",
+        ];
+        let printed = cluster.typing(&arguments, "late");
+        assert!(
+            printed.contains("message.timestamp.after.max.ms"),
+            "{printed}"
+        );
+    }
+
+    produce_at(&cluster, now_ms() + 30 * 60_000);
+    assert_eq!(offsets(&cluster, &[]), [0, 1]);
+}
+
+#[test]
+fn the_brokers_option_that_keeps_the_most_applies_to_existing_topics() {
     let retention_of = |cluster: &ThreeBrokers, topic: &str| {
         let described = run(cluster, &format!("topic describe {topic}"));
         let configs = described["configs"].as_array().unwrap();
@@ -236,16 +267,30 @@ fn a_reset_returns_to_the_brokers_option() {
         json!([config["value"], config["default"], config["is_default"]])
     };
 
-    // The topic `t` is older than the option, and so has no fallback.
-    let mut cluster = start(&[]);
-    restart(&mut cluster, &["--default-retention-ms=-1"]);
-    run(&cluster, "topic create new");
-    assert_eq!(retention_of(&cluster, "new"), json!(["-1", "-1", true]));
-    assert_eq!(retention_of(&cluster, "t"), json!(["-1", "-1", false]));
+    let mut cluster = ThreeBrokers::start_all_with(1, &["--cleanup-interval-ms=600000"]);
+    run(&cluster, "topic alter t -c segment.bytes=4096");
+    run(&cluster, "topic create expiring -p 1 -c retention.ms=1");
+    produce_at(&cluster, now_ms() - 30 * DAY_MS);
 
-    let printed = cluster.text(&["topic", "alter", "t", "--reset", "retention.ms"]);
-    assert!(!printed.contains("warning"), "{printed}");
-    assert_eq!(retention_of(&cluster, "t"), json!(["-1", "-1", true]));
+    // One broker's option is enough, and that broker deletes nothing by the old value.
+    for node in 1..=3 {
+        cluster.stop(node);
+    }
+    cluster.start_one(1, &[FAST_CHECKS, "--default-retention-ms=-1"]);
+    cluster.start_one(2, &["--cleanup-interval-ms=600000"]);
+    eventually("the option to apply", || {
+        retention_of(&cluster, "t") == json!(["-1", "-1", true])
+    });
+    cluster.start_one(3, &[FAST_CHECKS, "--default-retention-ms=5"]);
+
+    restart(&mut cluster, &["--default-retention-ms=-1"]);
+    cluster.write("expiring", "x\n");
+    eventually("retention to run", || {
+        cluster
+            .text_once_ok(&["consume", "expiring", "--until-end"])
+            .is_empty()
+    });
+    assert_eq!(offsets(&cluster, &[]), [0]);
 
     let refused = cluster.text(&[
         "topic",
@@ -256,15 +301,11 @@ fn a_reset_returns_to_the_brokers_option() {
     ]);
     assert!(refused.contains("error"), "{refused}");
 
-    // A shorter option reaches only topics that are created after it.
     restart(&mut cluster, &["--default-retention-ms=5"]);
-    run(&cluster, "topic alter t --reset retention.ms");
-    assert_eq!(retention_of(&cluster, "t"), json!(["-1", "-1", true]));
-    assert_eq!(offsets(&cluster, &[]), [0]);
-
-    run(&cluster, "topic delete new");
-    run(&cluster, "topic create new");
-    assert_eq!(retention_of(&cluster, "new"), json!(["5", "5", true]));
+    eventually("the shorter option to apply", || {
+        offsets(&cluster, &[]).is_empty()
+    });
+    assert_eq!(retention_of(&cluster, "t"), json!(["5", "5", true]));
 }
 
 #[test]
@@ -284,7 +325,8 @@ fn a_restarted_broker_deletes_nothing_by_its_outdated_configs() {
     }
 
     cluster.stop(3);
-    run(&cluster, "topic alter kept -c retention.ms=-1");
+    let printed = cluster.text(&["topic", "alter", "kept", "-c", "retention.ms=-1"]);
+    assert!(printed.contains("pending, because broker 3"), "{printed}");
     cluster.kill(1);
     cluster.kill(2);
 
