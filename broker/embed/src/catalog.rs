@@ -30,8 +30,8 @@ pub struct Catalog {
 }
 
 impl GroupOptions {
-    /// Sets the number of replicas. The default is 3, or the number of nodes if that is lower. It does not grow
-    /// with the cluster.
+    /// Sets the number of replicas. The default is 3, or the number of nodes if that is lower. It grows to 3
+    /// when enough nodes have the machine.
     #[must_use]
     pub const fn replicas(mut self, count: u32) -> Self {
         self.replicas = Some(count);
@@ -100,7 +100,8 @@ impl Node {
         self.catalog().open_or_create_with(name, options).await
     }
 
-    /// Returns the groups of type `M` in this node's metadata, sorted by name.
+    /// Returns the groups of type `M` in this node's metadata, sorted by name. A node that reaches no controller returns
+    /// those that it remembers, unlike [`Catalog::current_groups`].
     #[must_use]
     pub fn groups<M: StateMachine>(&self) -> Vec<Group<M>> {
         self.catalog().groups()
@@ -220,7 +221,15 @@ impl GroupLink {
         };
 
         // The loop ends only when this node knows of the deletion, so that the caller can reuse the name.
-        while self.partition().is_ok() {
+        let is_deleting = || {
+            self.node
+                .broker
+                .view
+                .image()
+                .topic_changes
+                .is_deleting(&self.name)
+        };
+        while self.partition().is_ok() || is_deleting() {
             let deleted = self
                 .node
                 .broker
@@ -272,15 +281,7 @@ impl NodeContext {
         Ok(())
     }
 
-    /// Waits briefly for the controller's metadata after a start, because groups may have been deleted meanwhile.
-    async fn wait_for_metadata(&self) -> Result<(), Error> {
-        let current = self.broker.view.current();
-        self.broker.stop.run_until_cancelled(current).await;
-
-        self.check_running()
-    }
-
-    /// Waits longer than [`Self::wait_for_metadata`], because the other nodes may start much later than this one.
+    /// Waits for the controller's metadata after a start. The other nodes may start much later than this one.
     async fn wait_for_controller(&self, retries: &mut Retries<'_>) -> Result<(), Error> {
         let own = self.broker.identity.node();
         while self.broker.view.may_lack_topics(own) {
@@ -293,7 +294,7 @@ impl NodeContext {
     }
 
     async fn find(&self, name: &str) -> Result<Arc<TopicImage>, Error> {
-        self.wait_for_metadata().await?;
+        self.check_running()?;
         if let Some(topic) = self.broker.cluster.topic(name) {
             return Ok(topic);
         }

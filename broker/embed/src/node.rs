@@ -92,6 +92,10 @@ impl Node {
         let sweep = directories.sweep(Arc::clone(&admin.broker));
         runtime.handle().spawn(sweep);
 
+        // Groups may have been created and deleted while this node was down.
+        let broker = &admin.broker;
+        broker.stop.run_until_cancelled(broker.view.current()).await;
+
         Ok(Self {
             context: Arc::new(NodeContext::new(admin, runtime)),
             address,

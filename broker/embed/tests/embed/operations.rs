@@ -254,3 +254,23 @@ async fn a_node_that_restarts_long_before_the_others_does_not_open_a_deleted_gro
     cluster.add(node);
     cluster.finish().await;
 }
+
+#[tokio::test]
+async fn a_restarted_node_lists_the_groups_that_were_created_meanwhile() {
+    let mut cluster = Cluster::start().await;
+    cluster.create(&[1, 2, 3]).await;
+
+    cluster.stop(3).await;
+    for number in 0..5 {
+        let name = format!("later-{number}");
+        cluster
+            .node(1)
+            .open_or_create::<Ledger>(&name)
+            .await
+            .unwrap();
+    }
+
+    cluster.resume(3).await;
+    assert_eq!(cluster.node(3).groups::<Ledger>().len(), 6);
+    cluster.finish().await;
+}
