@@ -362,3 +362,14 @@ fn a_user_needs_permissions_only_for_the_named_topics() {
     let message = broker.failure(&as_ann, shorter, "not_authorized");
     assert!(message.contains("describe-configs"), "{message}");
 }
+
+#[test]
+fn a_new_broker_takes_a_topic_as_soon_as_it_is_healthy() {
+    let mut broker = Broker::unstarted();
+    broker.start_no_wait(&[]);
+
+    eventually("the broker to be healthy", || {
+        broker.run(&["cluster", "health"], b"").status.success()
+    });
+    broker.ok(&APPLY, b"topics: [{name: audit, partitions: 1}]");
+}

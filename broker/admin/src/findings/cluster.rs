@@ -21,6 +21,9 @@ pub fn of_cluster(state: &ClusterState) -> Findings {
         found.add([finding.hint("Start the other brokers")]);
     }
 
+    if is_formed {
+        found.add(unregistered_brokers(state));
+    }
     found.add(no_controller(state));
     found.add(few_voters(state));
     found.add(uneven_leaders(state));
@@ -63,12 +66,30 @@ pub fn of_cluster(state: &ClusterState) -> Findings {
     found
 }
 
+/// Reports the brokers of a new cluster that run but have not registered. They cannot take replicas yet.
+fn unregistered_brokers(state: &ClusterState) -> Option<Finding> {
+    let brokers = &state.metadata.brokers;
+    let is_registered = |node: u32| brokers.iter().any(|broker| broker.node == node);
+    let mut peers = state.statuses().flat_map(|(_, status)| &status.peers);
+
+    let message = match peers.find(|peer| peer.alive && !is_registered(peer.node)) {
+        Some(peer) => format!(
+            "broker {} has not registered with the controller yet",
+            peer.node
+        ),
+        None if brokers.is_empty() => "no broker has registered with the controller yet".to_owned(),
+        None => return None,
+    };
+    Some(Finding::problem(FindingCode::BrokerNotReady, message).hint("Wait a moment"))
+}
+
 fn no_controller(state: &ClusterState) -> Option<Finding> {
     state.metadata.coordinator_node.is_none().then(|| {
         let message = "the metadata group has no leader (controller), so topics and settings cannot be changed";
         Finding::problem(FindingCode::NoController, message).step(
             "Start the brokers that are down. If none is down, look below for a broker whose copy of the \
-             metadata is offline. A broker that has restarted meanwhile refuses writes, unless it has \
+             metadata is offline. Retention and compaction wait meanwhile. A broker that restarts refuses \
+             writes, unless it has \
              --stale-metadata-writes true",
         )
     })
