@@ -522,6 +522,8 @@ impl Admin {
                             }
                             Ok(Some(Err(status))) => match final_refusal(&status) {
                                 Some(refusal) => return Err(refusal.into()),
+                                // A request with its own timeout ends like this, for the same reason.
+                                None if was_refused && status.code() == tonic::Code::Cancelled => {}
                                 None => last_failure = describe_failure(&address, &status),
                             },
                             Ok(Some(Ok(Ok(reply)))) => {

@@ -931,7 +931,7 @@ pub struct Batch {
     pub messages: ::prost::alloc::vec::Vec<GroupMessage>,
 }
 /// One message to one group's replica. raft/src/types.rs describes the Raft messages.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct GroupMessage {
     #[prost(uint64, tag = "1")]
     pub group: u64,
@@ -943,7 +943,7 @@ pub struct GroupMessage {
 }
 /// Nested message and enum types in `GroupMessage`.
 pub mod group_message {
-    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
     pub enum Message {
         /// A broker heartbeat. It concerns the whole broker, so the group id is 0.
         #[prost(message, tag = "2")]
@@ -992,7 +992,7 @@ pub struct EntryId {
     pub index: u64,
 }
 /// A broker heartbeat, sent about ten times per second to each peer. A new boot id means that the sender restarted.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Alive {
     #[prost(fixed64, tag = "1")]
     pub boot: u64,
@@ -1056,6 +1056,21 @@ pub struct Alive {
     /// The sender's approximate free memory for tables. Absent if unknown or unlimited.
     #[prost(message, optional, tag = "19")]
     pub table_memory: ::core::option::Option<Headroom>,
+    /// The metadata index of the last topic change that all of the sender's shards have applied.
+    #[prost(uint64, tag = "20")]
+    pub last_topic_change: u64,
+    /// The metadata indexes of the pending changes for which one of the sender's replicas has no leader that applied them.
+    #[prost(uint64, repeated, tag = "21")]
+    pub unconfirmed_topic_changes: ::prost::alloc::vec::Vec<u64>,
+    /// Whether the sender has no contact with a controller.
+    #[prost(bool, tag = "22")]
+    pub lacks_controller: bool,
+    /// The sender's options for the defaults of topic configs, by config name.
+    #[prost(btree_map = "string, sint64", tag = "23")]
+    pub topic_options: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        i64,
+    >,
 }
 /// The unused part of one of a broker's resources.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -38,6 +38,7 @@ pub mod shares;
 pub mod snapshot;
 pub mod table_binding;
 pub mod table_file;
+pub mod topic_change;
 pub mod transactions;
 #[cfg(feature = "grpc")]
 pub mod unary;

@@ -9,6 +9,7 @@ use crate::ids::{
 };
 use crate::links::LinkChange;
 use crate::table_binding::TableBinding;
+use crate::topic_change::TopicChange;
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
@@ -79,8 +80,10 @@ pub enum MetadataRecord {
         configs: BTreeMap<String, String>,
     },
     /// Replaces the cluster-wide defaults of topic configs, which have the names of Kafka's broker configs. Since
-    /// feature level 16.
+    /// feature level 16. From level 18, it also holds the brokers' `--default-*` options.
     TopicDefaults { configs: BTreeMap<String, String> },
+    /// Starts, advances or ends the tracking of a topic's deletion or config change. Since feature level 18.
+    TopicChange(TopicChange),
     /// Changes a user, an ACL or a quota. Since feature level 10.
     Access(AccessRecord),
     /// Binds a user to a table, or removes a binding. Since feature level 16.

@@ -43,6 +43,7 @@
 //!  32 Balancer         the balancer's state, see `payload/balancer.rs`; since level 16
 //!  33 MovesMarked      u128 id, marks, see `payload/balancer.rs`; since level 16
 //!  34 Backups          the bucket and the backup settings, see `payload/backups.rs`; since level 17
+//!  35 TopicChange      the progress of a deletion or config change, see `payload/topic_change.rs`; since level 18
 //! partitions  u32 count, each: u64 group, u8 replicas, u32 each               preferred leader first
 //! listeners   u32 count, each: text name, text kafka address                  names ascending
 //! configs     u32 count, each: text name, text value                          names ascending
@@ -62,6 +63,7 @@ mod machines;
 mod partitions;
 mod schemas;
 mod tags;
+mod topic_change;
 
 pub use error::PayloadError;
 pub(crate) use error::{BUG_ADVICE, UPGRADE_ADVICE};
@@ -399,6 +401,10 @@ fn put_record(writer: &mut Writer, record: &MetadataRecord) -> Result<(), Payloa
             writer.u8(TAG_BACKUPS);
             backups::put_state(writer, state)?;
         }
+        MetadataRecord::TopicChange(change) => {
+            writer.u8(TAG_TOPIC_CHANGE);
+            topic_change::put_change(writer, change)?;
+        }
         MetadataRecord::Balancer(state) => {
             writer.u8(TAG_BALANCER);
             balancer::put_state(writer, state)?;
@@ -559,6 +565,7 @@ fn get_record(reader: &mut Reader<'_>) -> Result<MetadataRecord, PayloadError> {
         },
         TAG_BACKUPS => MetadataRecord::Backups(Arc::new(backups::get_state(reader)?)),
         TAG_BALANCER => MetadataRecord::Balancer(balancer::get_state(reader)?),
+        TAG_TOPIC_CHANGE => MetadataRecord::TopicChange(topic_change::get_change(reader)?),
         TAG_MOVES_MARKED => MetadataRecord::MovesMarked {
             id: TopicId(reader.u128()?),
             marks: balancer::get_marks(reader)?,

@@ -34,3 +34,4 @@ pub(super) const TAG_TOPIC_DEFAULTS: u8 = 31;
 pub(super) const TAG_BALANCER: u8 = 32;
 pub(super) const TAG_MOVES_MARKED: u8 = 33;
 pub(super) const TAG_BACKUPS: u8 = 34;
+pub(super) const TAG_TOPIC_CHANGE: u8 = 35;

@@ -134,3 +134,33 @@ fn internal_topics_gain_replicas_when_the_third_broker_joins() {
 
     workload.run_round();
 }
+
+#[test]
+fn topics_whose_replication_factor_nobody_chose_grow_with_the_cluster() {
+    let first = crate::common::Broker::start();
+    for command in [
+        "topic create default",
+        "table create settings",
+        "topic create chosen -r 1",
+    ] {
+        first.ok(&command.split(' ').collect::<Vec<_>>(), b"");
+    }
+    first.ok(&["cluster", "snapshot"], b"");
+
+    let _others = [2, 3].map(|node| crate::common::Broker::join(&first, node));
+    let in_sync = |topic: &str| {
+        let partitions = first.json(&["partition", "list", "--topic", topic], b"");
+        partitions[0]["in_sync"].as_array().map(Vec::len)
+    };
+    raftline_wait::eventually("the topics to have three replicas", || {
+        in_sync("default") == Some(3) && in_sync("settings") == Some(3)
+    });
+    assert_eq!(in_sync("chosen"), Some(1));
+
+    let created = first.run(&["topic", "create", "pair", "-r", "2"], b"");
+    let warnings = String::from_utf8_lossy(&created.stderr);
+    assert!(
+        warnings.contains("warning: pair: with 2 replicas"),
+        "{warnings}"
+    );
+}

@@ -227,7 +227,7 @@ fn describe_topic_key(
             .cluster_default(defaults, key.name)
             .map(|(name, value)| synonym(name, value, FROM_CLUSTER));
         let of_broker = synonym_of(key.name)
-            .zip(topic.fallback(key.name))
+            .zip(topic.broker_default(defaults, key.name))
             .map(|(name, value)| synonym(name, value, FROM_BROKER));
 
         // The defaults follow the topic's own value, and replace an inherited one.

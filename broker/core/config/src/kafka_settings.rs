@@ -22,13 +22,23 @@ pub struct TopicConfigDefaults {
 impl TopicConfigDefaults {
     /// Returns the topic configs that are set, as names and values.
     pub fn entries(self) -> impl Iterator<Item = (String, String)> {
-        let all = [
+        self.values()
+            .into_iter()
+            .filter_map(|(name, value)| Some((name.to_owned(), value?.to_string())))
+    }
+
+    /// Returns the value for the topic config `name`, if it is set.
+    #[must_use]
+    pub fn get(self, name: &str) -> Option<i64> {
+        self.values().into_iter().find(|pair| pair.0 == name)?.1
+    }
+
+    const fn values(self) -> [(&'static str, Option<i64>); 3] {
+        [
             ("retention.ms", self.retention_ms),
             ("retention.bytes", self.retention_bytes),
             ("max.message.bytes", self.message_bytes_max),
-        ];
-        all.into_iter()
-            .filter_map(|(name, value)| Some((name.to_owned(), value?.to_string())))
+        ]
     }
 }
 

@@ -261,7 +261,7 @@ impl Restore {
         let mut topics: Vec<TopicImage> = old
             .topics
             .iter()
-            .map(|topic| TopicImage::clone(topic))
+            .map(|topic| TopicImage::clone(topic).with_floors(&old.topic_defaults))
             .collect();
         topics.order_by(|left, right| left.name.cmp(&right.name));
 
@@ -821,6 +821,7 @@ fn inherited(old: &MetadataImage, cluster: (ClusterId, String)) -> MetadataImage
         applied: new.applied,
         term: new.term,
         topics: new.topics,
+        topic_changes: new.topic_changes,
         deleted_groups: new.deleted_groups,
         // The brokers register again.
         brokers: new.brokers,

@@ -17,8 +17,9 @@ use raftline_proto::peer::group_message::Message as Body;
 use raftline_proto::time::{Monotonic, Timestamp};
 use raftline_raft::types::{AckWanted, AppendResult, LogStart, Message, Round};
 use raftline_shard::heartbeat::{Echo, HeartbeatPayload};
-use raftline_shard::limits::STOPPED_MACHINES_MAX;
-use raftline_shard::types::{Condition, FreeCapacity, Headroom, SideMessage};
+use raftline_shard::limits::{STOPPED_MACHINES_MAX, UNCONFIRMED_CHANGES_MAX};
+use raftline_shard::topic_configs::options::TopicOptions;
+use raftline_shard::types::{ChangeProgress, Condition, FreeCapacity, Headroom, SideMessage};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -172,6 +173,19 @@ pub(crate) fn encode(message: PeerMessage, boot: BootId) -> pb::GroupMessage {
             metadata_closed: condition.metadata_closed,
             replicas_max: condition.replicas_max,
             feature_level_max: condition.feature_level_max,
+            lacks_controller: condition.lacks_controller,
+            last_topic_change: condition.topic_changes.applied.0,
+            unconfirmed_topic_changes: condition
+                .topic_changes
+                .unconfirmed
+                .iter()
+                .map(|index| index.0)
+                .collect(),
+            topic_options: condition
+                .topic_options
+                .entries()
+                .map(|(name, value)| (name.to_owned(), value))
+                .collect(),
             recorded,
         }),
         PeerBody::Leads(news) => Body::Leads(pb::Leads {
@@ -356,7 +370,18 @@ pub(crate) fn decode(
                 .stopped_machines
                 .into_iter()
                 .take(STOPPED_MACHINES_MAX);
+            let unconfirmed = alive
+                .unconfirmed_topic_changes
+                .into_iter()
+                .take(UNCONFIRMED_CHANGES_MAX);
             let condition = Condition {
+                lacks_controller: alive.lacks_controller,
+                is_outdated: false,
+                topic_changes: ChangeProgress {
+                    applied: Index(alive.last_topic_change),
+                    unconfirmed: unconfirmed.map(Index).collect(),
+                },
+                topic_options: TopicOptions::from_fn(|name| alive.topic_options.get(name).copied()),
                 slow: alive.slow,
                 stopping: alive.stopping,
                 capacity: FreeCapacity {
@@ -813,6 +838,13 @@ mod tests {
             feature_level_max: 2,
             slow: false,
             stopping: true,
+            lacks_controller: true,
+            is_outdated: false,
+            topic_changes: ChangeProgress {
+                applied: Index(9),
+                unconfirmed: vec![Index(4), Index(9)],
+            },
+            topic_options: TopicOptions::from_fn(|name| (name == "retention.ms").then_some(-1)),
             stopped_machines: Arc::new([GroupId(3), GroupId(900)].into()),
         };
 

@@ -12,7 +12,7 @@ pub mod balancer;
 pub mod broker_configs;
 pub mod brokers;
 mod commands;
-mod default_replication;
+pub mod default_replication;
 pub mod feature_levels;
 pub mod group_configs;
 pub mod internal_topics;
@@ -27,6 +27,7 @@ mod schemas;
 pub mod situation;
 pub mod snapshots;
 mod splits;
+pub mod topic_changes;
 mod topic_defaults;
 pub mod topic_names;
 
@@ -43,6 +44,7 @@ use raftline_proto::metadata::MetadataRecord;
 use raftline_proto::time::Monotonic;
 use raftline_raft::types::Round;
 use snapshots::{Snapshots, apply_entry};
+use topic_changes::WaitingCommand;
 
 /// The metadata group's state, apart from its log and its Raft state.
 #[derive(Debug, Default)]
@@ -62,6 +64,12 @@ pub(crate) struct Controller {
     /// The index of the last metadata change after which the controller scheduled a check that preferred leaders are
     /// spread evenly.
     balanced: Index,
+    /// Whether a topic may have fewer replicas than its default replication factor now asks for.
+    may_lack_replicas: bool,
+    /// The index of the metadata that was last searched for such topics without a result.
+    replicas_checked: Index,
+    /// Commands that wait until a topic's change is in force.
+    pub waiting: Vec<WaitingCommand>,
     /// Commands that wait for their entry to commit.
     pub parked: Parking<ControllerReply>,
     /// Replies to commands that change no metadata. They wait until a majority confirms that this replica still leads;
@@ -112,6 +120,8 @@ impl Controller {
         // An elected replica always has a complete image: it holds every committed entry, and a trimmed log starts with
         // a complete snapshot.
         self.planned = (planned.applied == tail.last_index()).then_some(planned);
+        self.may_lack_replicas = true;
+        self.replicas_checked = Index::ZERO;
     }
 
     /// Returns the cluster metadata as it would be if every entry in the log committed.
@@ -138,6 +148,7 @@ impl Controller {
             for record in records {
                 let applied = apply::apply(planned, record);
                 debug_assert_eq!(applied, Ok(()), "a planned record must apply");
+                self.may_lack_replicas |= default_replication::is_affected_by(record);
             }
         }
     }
@@ -176,6 +187,7 @@ impl Controller {
             .chain(self.unconfirmed.first_deadline())
             .chain(self.down_voters.values().filter_map(|voter| voter.due))
             .chain(self.balance_due)
+            .chain(self.waiting_deadline())
             .chain(self.rebuild_check.as_ref().map(|(due, _)| *due))
             .min()
     }
@@ -190,6 +202,7 @@ impl Controller {
         for parked in self.parked.take_from(from) {
             effects.push(answer(parked.request, Err(why.clone())));
         }
+        self.refuse_waiting_from(from, effects);
     }
 
     /// Replies to the commands that waited for `entry`.

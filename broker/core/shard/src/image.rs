@@ -4,9 +4,11 @@
 pub mod access;
 pub mod links;
 pub mod schemas;
+mod topic_changes;
 mod topics;
 
 pub use schemas::Schemas;
+pub use topic_changes::TopicChanges;
 pub use topics::Topics;
 
 use crate::group_ranges::GroupRanges;
@@ -39,8 +41,10 @@ pub struct MetadataImage {
     pub broker_configs: Arc<BTreeMap<NodeId, BTreeMap<String, String>>>,
     /// The configs of each share group that has any.
     pub group_configs: Arc<BTreeMap<String, BTreeMap<String, String>>>,
-    /// The cluster-wide defaults of topic configs, by their broker config names.
+    /// The cluster-wide defaults of topic configs, by their broker config names, and the brokers' `--default-*`
+    /// options, by the names of their fallbacks.
     pub topic_defaults: Arc<BTreeMap<String, String>>,
+    pub topic_changes: TopicChanges,
     /// The node id and data directory id of each removed broker.
     pub removed: Arc<BTreeSet<(NodeId, Incarnation)>>,
     /// The brokers that should be the metadata group's voters. `None` means the founding brokers.
@@ -162,8 +166,10 @@ pub struct TopicImage {
     pub configs: BTreeMap<String, String>,
     /// The names in `configs` whose values are cluster-wide defaults or fallbacks.
     pub inherited: BTreeSet<&'static str>,
-    /// The values of a broker's options, which apply without an own value or a cluster-wide default.
+    /// The lowest values that the brokers' options can give to the topic's configs.
     pub fallbacks: BTreeMap<&'static str, String>,
+    /// Whether nobody chose the replication factor, so that it grows with the cluster.
+    pub has_default_replication: bool,
     /// The partitions whose preferred leader an operator chose. The controller does not rebalance them.
     pub pinned: BTreeSet<PartitionIndex>,
     /// The balancer's last change to each partition that it has moved.
@@ -188,6 +194,7 @@ impl TopicImage {
             configs,
             inherited: BTreeSet::new(),
             fallbacks: BTreeMap::new(),
+            has_default_replication: false,
             pinned: BTreeSet::new(),
             move_marks: BTreeMap::new(),
             link: None,

@@ -5,7 +5,7 @@ use crate::config::Timings;
 use crate::types::Condition;
 use crate::types::LivenessChange;
 use alloc::collections::{BTreeMap, BTreeSet};
-use raftline_proto::ids::{GroupId, NodeId};
+use raftline_proto::ids::{GroupId, Index, NodeId};
 use raftline_proto::time::{Monotonic, Now};
 
 /// The live brokers, including this one, and their reported health.
@@ -61,7 +61,28 @@ impl Peers {
         self.reaches(node, group)
             && self.has_disk_space(node)
             && !is_stopping
+            && !self.is_cut_off(node)
             && !self.is_machine_stopped(node, group)
+    }
+
+    /// Returns the last topic change that the broker is known to have applied.
+    pub fn applied_change(&self, node: NodeId) -> Index {
+        self.conditions
+            .get(&node)
+            .map_or(Index::ZERO, |condition| condition.topic_changes.applied)
+    }
+
+    /// Returns the last topic change that any live broker has applied.
+    pub fn latest_change(&self) -> Index {
+        let applied = self.alive.iter().map(|node| self.applied_change(*node));
+        applied.max().unwrap_or_default()
+    }
+
+    /// Returns whether the broker has missed a topic change, and has no controller from which to get it.
+    pub fn is_cut_off(&self, node: NodeId) -> bool {
+        self.conditions.get(&node).is_some_and(|condition| {
+            condition.lacks_controller && condition.topic_changes.applied < self.latest_change()
+        })
     }
 
     /// Returns true unless the broker has reported a full disk.

@@ -7,7 +7,9 @@ use raftline_proto::ids::NodeId;
 use raftline_proto::ordering::CollectOrdered;
 use raftline_shard::controller::broker_configs::{BROKER_CONFIG_KEYS, CORDONED_LOG_DIRS};
 use raftline_shard::controller::group_configs::known_keys;
-use raftline_shard::limits::{MOVES_LEVEL, SHARES_LEVEL, TOPIC_DEFAULTS_LEVEL};
+use raftline_shard::limits::{
+    MOVES_LEVEL, SHARES_LEVEL, TOPIC_DEFAULTS_LEVEL, TOPIC_OPTIONS_LEVEL,
+};
 use raftline_shard::topic_configs::defaults::{find_default, topic_key};
 use raftline_shard::topic_configs::{ConfigKey, ListChange, changed_list};
 use raftline_shard::types::ControllerCommand;
@@ -135,26 +137,34 @@ impl Cluster {
     pub fn configs_set(&self, owner: ConfigOwner<'_>) -> BTreeMap<String, String> {
         let configs = match owner {
             ConfigOwner::Topic(name) => self.topic(name).map(|topic| topic.own_configs()),
-            ConfigOwner::Cluster => Some(BTreeMap::clone(&self.view.image().topic_defaults)),
+            ConfigOwner::Cluster => {
+                let mut defaults = BTreeMap::clone(&self.view.image().topic_defaults);
+                defaults.retain(|name, _| topic_key(name).is_some());
+                Some(defaults)
+            }
             ConfigOwner::Group(group) => self.view.image().group_configs.get(group).cloned(),
             ConfigOwner::Broker(node) => self.view.image().broker_configs.get(&node).cloned(),
         };
         configs.unwrap_or_default()
     }
 
-    /// Rejects the deletion of a default that hides one of this broker's options. In Kafka, topics would fall back to
-    /// the option. Here, those without a fallback would get the built-in default, whose retention may be shorter.
+    /// Rejects the deletion of a default that hides one of this broker's options, until the metadata has those options.
+    /// Topics without a fallback would get the built-in default, whose retention may be shorter.
     fn check_deleted_defaults(
         &self,
         changes: &BTreeMap<String, Option<String>>,
     ) -> Result<(), TopicError> {
         let image = self.view.image();
+        if image.feature_level >= TOPIC_OPTIONS_LEVEL {
+            return Ok(());
+        }
 
         for (name, value) in self.new_topics.configs.entries() {
             if let Some((synonym, _)) = find_default(&image.topic_defaults, &name)
                 && changes.get(synonym) == Some(&None)
                 && image.topics.iter().any(|topic| {
-                    topic.inherited.contains(name.as_str()) && topic.fallback(&name).is_none()
+                    topic.inherited.contains(name.as_str())
+                        && !topic.fallbacks.contains_key(name.as_str())
                 })
             {
                 let text = format!(

@@ -1,11 +1,11 @@
-//! Applies this broker's `--default-*` options to the topics that it creates, and to the configs that it resets.
-//! Warns of the options and configs whose values are capped.
+//! Stores this broker's `--default-*` options in the topics that cannot inherit them from the metadata: tables, internal
+//! topics, and all topics below [`TOPIC_OPTIONS_LEVEL`]. Warns of the options and configs whose values are capped.
 
 use super::{Cluster, NewTopicDefaults};
 use raftline_proto::ordering::CollectOrdered;
 use raftline_shard::controller::internal_topics::is_internal;
 use raftline_shard::image::TopicImage;
-use raftline_shard::limits::FALLBACKS_LEVEL;
+use raftline_shard::limits::{FALLBACKS_LEVEL, TOPIC_OPTIONS_LEVEL};
 use raftline_shard::topic_configs::defaults::{
     fallback_name, fallback_of, find_default, topic_key,
 };
@@ -110,6 +110,10 @@ impl Cluster {
         let mut options = Configs::new();
         if is_ordinary(topic, configs) {
             let level = self.view.image().feature_level;
+            if level >= TOPIC_OPTIONS_LEVEL {
+                return options;
+            }
+
             for (name, value) in self.new_topics.configs.entries() {
                 let value = capped::storable(&name, value, level);
                 options.insert(name, value);

@@ -6,6 +6,7 @@ use raftline_proto::balancer::{BalancerState, MoveMark};
 use raftline_proto::ids::PartitionIndex;
 use raftline_proto::links::{CopyPhase, Cutover, LinkChange, LinkPhase, LinkRecord, TopicLink};
 use raftline_proto::metadata::{BrokerRecord, MetadataRecord, PartitionRecord, Schema};
+use raftline_proto::topic_change::ChangeStage;
 use serde_json::json;
 use std::collections::BTreeMap;
 
@@ -62,6 +63,14 @@ pub(super) fn describe(record: &MetadataRecord) -> String {
                 Some(table) => format!("user {} bound to {api} table {table}", binding.user),
                 None => format!("{api} table binding of user {} deleted", binding.user),
             }
+        }
+        MetadataRecord::TopicChange(change) => {
+            let stage = match change.stage {
+                ChangeStage::Pending => "pending",
+                ChangeStage::InForce => "in force",
+                ChangeStage::Complete => "complete",
+            };
+            format!("the topic change of entry {} is {stage}", change.index)
         }
         MetadataRecord::Backups(state) => backups(state),
         MetadataRecord::Balancer(state) => balancer(state),

@@ -94,6 +94,9 @@ impl Plan {
 
         let expected_replicas = replicas.unwrap_or(controller_check::default_replicas(cluster));
         self.warn_of_caps(name, &configs, Configs::new(), expected_replicas);
+        if let Some(warning) = replicas.and_then(capped::replication_warning) {
+            self.warnings.push(format!("{name}: {warning}"));
+        }
 
         let created = NewTopic::new(name)
             .partitions(partitions.unwrap_or(0))

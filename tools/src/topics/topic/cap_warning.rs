@@ -25,3 +25,10 @@ pub(super) async fn print(admin: &Admin, name: &str, set: &BTreeMap<String, Stri
         note(&format!("warning: {name}: {warning}"));
     }
 }
+
+/// Prints the warning for the replication factor that a new topic was given.
+pub(super) fn print_for_replication(name: &str, replicas: Option<u32>) {
+    if let Some(warning) = replicas.and_then(capped::replication_warning) {
+        note(&format!("warning: {name}: {warning}"));
+    }
+}

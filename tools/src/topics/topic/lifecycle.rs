@@ -27,6 +27,7 @@ pub(super) async fn create(common: &GlobalOptions, args: CreateArgs) -> anyhow::
         let created = admin.create_topic(&topic).await;
         if created.is_ok() {
             cap_warning::print(admin, name, &configs).await;
+            cap_warning::print_for_replication(name, args.replication);
         }
 
         match created {

@@ -176,7 +176,9 @@ impl From<ControllerError> for Refused {
     fn from(found: ControllerError) -> Self {
         let reason = match found {
             ControllerError::NotLeader { .. } => Reason::NotLeader,
-            ControllerError::OutcomeUnknown => Reason::OutcomeUnknown,
+            ControllerError::OutcomeUnknown | ControllerError::ChangePending { .. } => {
+                Reason::OutcomeUnknown
+            }
             ControllerError::Busy => Reason::Busy,
             ControllerError::TopicExists { .. } => Reason::TopicExists,
             ControllerError::UnknownTopic { .. } | ControllerError::UnknownPartition { .. } => {

@@ -7,7 +7,6 @@
 //!
 //! The thread then parks until the next event or deadline, unless the executor has results for the shard.
 
-mod cleanup_hold;
 mod environment;
 mod round_timer;
 
@@ -17,11 +16,12 @@ use std::sync::Arc;
 use std::thread::{Builder, JoinHandle, Thread};
 use std::time::Duration;
 
+use raftline_proto::ids::NodeId;
 use raftline_proto::time::{Monotonic, Now};
 use raftline_shard::Shard;
 use raftline_shard::config::ShardConfig;
 use raftline_shard::shard::Counters;
-use raftline_shard::types::{Effect, Event};
+use raftline_shard::types::{ChangeProgress, Effect, Event};
 use raftline_storage::RealDisk;
 use tokio::sync::mpsc;
 
@@ -34,12 +34,11 @@ use crate::panic_guard::AbortOnPanic;
 use crate::telemetry::counters::Distribution;
 use crate::threads::completion::{Completion, ShardSizes};
 use crate::threads::handle::{Shards, Submission};
-use crate::threads::heartbeat::ShardActivity;
+use crate::threads::heartbeat::{HeartbeatEvent, HeartbeatSender, ShardActivity};
 use crate::threads::inbox::Receiver;
 use crate::threads::thread_handoff::{self, NextStep, Turns};
 use crate::threads::tracer::Tracer;
 use crate::view::NodeView;
-use cleanup_hold::CleanupHold;
 use environment::ShardEnvironment;
 use raftline_common::clock::Clock;
 use raftline_executor::payload::{Payload, PeerSender};
@@ -62,6 +61,7 @@ pub(crate) struct ShardLinks {
     pub(crate) allocations: Allocations<RealDisk>,
     pub(crate) drained: mpsc::UnboundedSender<usize>,
     pub(crate) busy: Arc<ShardActivity>,
+    pub(crate) heartbeat: HeartbeatSender,
     pub(crate) recorded: Recorded,
     pub(crate) descriptors: Arc<SharedDescriptors>,
 }
@@ -78,7 +78,10 @@ pub(crate) struct ShardThread<S: PeerSender> {
     completions: Vec<Completion>,
     effects: Vec<Effect<Payload>>,
     answers: Vec<Event<Payload>>,
-    cleanup_hold: Option<CleanupHold>,
+    /// This broker's id, until it has received the metadata from before its start.
+    catching_up: Option<NodeId>,
+    /// The shard's progress with topic changes, as last passed to the heartbeat thread.
+    change_progress: ChangeProgress,
     stopping: bool,
     /// The shard's counts of dropped messages when they were last added to the metrics.
     counted: Counters,
@@ -101,7 +104,7 @@ impl<S: PeerSender> ShardThread<S> {
             let number = u64::from(config.shard);
             let shards = u64::from(config.shards);
             let found = executor.groups_found()?;
-            let cleanup_hold = Some(CleanupHold::new(config.node));
+            let catching_up = Some(config.node);
             let mut shard = Shard::new(config);
             let own = found.into_iter().filter(|group| group.0 % shards == number);
             shard.found(own, executor.followed());
@@ -127,7 +130,8 @@ impl<S: PeerSender> ShardThread<S> {
                 completions: Vec::new(),
                 effects: Vec::new(),
                 answers: Vec::new(),
-                cleanup_hold,
+                catching_up,
+                change_progress: ChangeProgress::default(),
                 stopping: false,
                 counted: Counters::default(),
                 tracer: Tracer::default(),
@@ -273,14 +277,13 @@ impl<S: PeerSender> ShardThread<S> {
         }
         self.environment.feature_level = self.shard.image().feature_level;
 
-        let mut ended_hold = None;
-        if let Some(hold) = &mut self.cleanup_hold
-            && let Some(index) = hold.current_at(&self.environment.links.view)
+        let view = &self.environment.links.view;
+        if self
+            .catching_up
+            .take_if(|own| !view.may_lack_topics(*own))
+            .is_some()
         {
-            self.shard.confirm_metadata(index);
-            if self.shard.image().applied >= index {
-                ended_hold = self.cleanup_hold.take();
-            }
+            self.shard.confirm_metadata(view.image().applied);
         }
 
         let appends = |produce: &_| self.shard.may_append(produce);
@@ -296,12 +299,6 @@ impl<S: PeerSender> ShardThread<S> {
             self.events.drain(..),
             &mut self.effects,
         );
-
-        if let Some(hold) = &mut self.cleanup_hold {
-            hold.withhold(&mut self.effects, &mut self.answers);
-        } else if let Some(hold) = ended_hold {
-            self.effects.extend(hold.release());
-        }
 
         if !self.tracer.is_idle() {
             self.tracer.decided(&self.effects, self.clock.monotonic());
@@ -348,6 +345,17 @@ impl<S: PeerSender> ShardThread<S> {
         }
 
         self.environment.flush(now.monotonic);
+        if *self.shard.change_progress() != self.change_progress {
+            self.change_progress
+                .clone_from(self.shard.change_progress());
+
+            let links = &self.environment.links;
+            links
+                .busy
+                .set_change_progress(links.shard, &self.change_progress);
+            links.heartbeat.send(HeartbeatEvent::TopicChanges);
+        }
+
         if !self.tracer.is_idle() {
             self.tracer.flushed(self.clock.monotonic());
         }

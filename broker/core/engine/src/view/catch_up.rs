@@ -19,7 +19,7 @@ impl NodeView {
             tracing::warn!(
                 event_type = "metadata_outdated",
                 "this broker has no contact with the controller: clients may receive outdated topic \
-                 metadata, and writes fail unless stale-metadata-writes is set. Check the network, and \
+                 metadata, and writes and linearizable reads fail unless stale-metadata-writes is set. Check the network, and \
                  that a majority of the brokers is running"
             );
         }
@@ -32,6 +32,17 @@ impl NodeView {
         let has_waited = *self.is_current.borrow();
 
         has_waited && self.may_lack_topics(own) && self.image().cluster.is_some()
+    }
+
+    /// Returns the controller, once broker `own` has caught up after its start and has an entry of that controller's
+    /// term.
+    pub(crate) fn followed_controller(&self, own: NodeId) -> Option<NodeId> {
+        let known = self.leader(GroupId::COORDINATOR)?;
+        if self.may_lack_topics(own) || self.image().term != known.term {
+            return None;
+        }
+
+        known.leader
     }
 
     /// Waits until this broker has applied the metadata that was committed before its start, or has given up waiting

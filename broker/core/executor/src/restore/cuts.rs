@@ -61,7 +61,7 @@ impl Restore {
         let mut topics: Vec<TopicImage> = old
             .topics
             .iter()
-            .map(|topic| TopicImage::clone(topic))
+            .map(|topic| TopicImage::clone(topic).with_floors(&old.topic_defaults))
             .collect();
         topics.order_by(|left, right| left.name.cmp(&right.name));
 

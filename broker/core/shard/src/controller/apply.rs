@@ -7,7 +7,7 @@ use super::broker_configs::is_cordoned;
 use super::rebuilds::{changed, without_lost_replica};
 use crate::image::schemas::SubjectVersion;
 use crate::image::{MetadataImage, MetadataVoters, TopicImage};
-use crate::limits::{FEATURE_LEVEL_MAX, SETBACKS_LEVEL};
+use crate::limits::{FEATURE_LEVEL_MAX, SETBACKS_LEVEL, TOPIC_OPTIONS_LEVEL};
 use crate::types::ApplyError;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
@@ -85,6 +85,7 @@ pub fn apply(image: &mut MetadataImage, record: &MetadataRecord) -> Result<(), A
         MetadataRecord::BrokerConfigured { node, configs } => {
             configure_broker(image, *node, configs)
         }
+        MetadataRecord::TopicChange(change) => image.topic_changes.apply(change),
         MetadataRecord::Backups(state) => image.backups = Arc::clone(state),
         MetadataRecord::Balancer(state) => image.balancer = Arc::new(state.clone()),
         MetadataRecord::MovesMarked { id, marks } => {
@@ -214,6 +215,16 @@ pub fn apply(image: &mut MetadataImage, record: &MetadataRecord) -> Result<(), A
             }
             if *level > FEATURE_LEVEL_MAX {
                 return Err(ApplyError::NewerFeatureLevel);
+            }
+
+            // The brokers' options now reach the existing topics, and must not shorten their retention.
+            if image.feature_level < TOPIC_OPTIONS_LEVEL && *level >= TOPIC_OPTIONS_LEVEL {
+                let before = image.topics.clone();
+                let defaults = &image.topic_defaults;
+                let topics = before
+                    .iter()
+                    .map(|topic| Arc::new(TopicImage::clone(topic).with_floors(defaults)));
+                image.topics.replace(topics);
             }
             image.feature_level = *level;
         }

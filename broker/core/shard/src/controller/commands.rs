@@ -7,14 +7,14 @@ use super::plan::plan;
 use super::situation::{Plan, Quorum, Situation};
 use super::{
     Controller, DownVoter, answer, at_round, balancer, default_replication, feature_levels,
-    leader_balance, rebuilds, recovery,
+    leader_balance, rebuilds, recovery, topic_changes, topic_defaults,
 };
 use crate::group::context::Context;
 use crate::group::tail::{Tail, TailBody, TailEntry};
 use crate::image::MetadataImage;
 use crate::limits::{
     ADDING_REPLICA_WAIT_TIMEOUTS, ADDING_REPLICAS_LEVEL, PARKED_COMMANDS_MAX, PENDING_ENTRIES_MAX,
-    PREFERRED_CHECKS_PER_WAIT,
+    PREFERRED_CHECKS_PER_WAIT, REPLICA_ADDITIONS_AT_ONCE,
 };
 use crate::types::{
     ControllerCommand, ControllerError, ControllerReply, LimitUnit, Removal, RequestId,
@@ -29,6 +29,7 @@ use raftline_proto::metadata::MetadataRecord;
 use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::payload::{PayloadError, encode_metadata};
 use raftline_proto::time::Monotonic;
+use raftline_proto::topic_change::ALL_TOPICS;
 use raftline_raft::types::ProposeError;
 
 impl Controller {
@@ -59,6 +60,14 @@ impl Controller {
             Err(error @ (ControllerError::NotLeader { .. } | ControllerError::Busy)) => {
                 context.effect(answer(request, Err(error)));
             }
+            // A repeated deletion succeeds together with the first. Any other command is retried then.
+            Err(ControllerError::ChangePending { topic, .. }) => {
+                let outcome = match command {
+                    ControllerCommand::DeleteTopic { .. } => Ok(ControllerReply::Done),
+                    _ => Err(ControllerError::Busy),
+                };
+                self.await_change(request, &topic, deadline, outcome, context.effects());
+            }
             Err(error) => self.answer_once_confirmed(request, Err(error), deadline, context),
             Ok((_, reply)) if *command == ControllerCommand::SnapshotMetadata => {
                 match self.snapshot(context) {
@@ -77,6 +86,19 @@ impl Controller {
                         }
                     },
                 };
+
+                if let Some(topic) = topic_changes::tracked_topic(command)
+                    && let Some(image) = self.planned()
+                    && image.topic_changes.pending(topic).is_some()
+                {
+                    return self.await_change(
+                        request,
+                        topic,
+                        deadline,
+                        Ok(reply),
+                        context.effects(),
+                    );
+                }
 
                 match entry {
                     Some(entry) => self.parked.park(request, entry, deadline, reply),
@@ -120,7 +142,11 @@ impl Controller {
             return Err(ControllerError::Busy);
         }
 
-        let (records, reply) = plan(situation(image, context), command)?;
+        let (mut records, reply) = plan(situation(image, context), command)?;
+        if let Some(topic) = topic_changes::tracked_topic(command) {
+            topic_changes::track(image, topic, &mut records);
+        }
+
         // Reject records that cannot be encoded before proposing them: an unreadable entry would stop every replica.
         encode_metadata(&records).map_err(|error| {
             let unit = if matches!(error, PayloadError::TooLong { .. }) {
@@ -243,19 +269,52 @@ impl Controller {
         }
     }
 
-    /// Raises the internal topics to the default replication factor, once the cluster has enough brokers.
-    pub fn replicate_internal_topics<P>(&mut self, context: &mut Context<'_, '_, P>) {
+    /// Adds replicas to the topics whose replication factor nobody chose, once the cluster has enough brokers.
+    pub fn add_default_replicas<P>(&mut self, context: &mut Context<'_, '_, P>) {
         let configured = context.config().defaults.replication;
 
-        while let Some(image) = &self.planned
-            && let Some(records) =
-                default_replication::next_addition(situation(image, context), configured)
-        {
+        for _ in 0..REPLICA_ADDITIONS_AT_ONCE {
+            let Some(image) = &self.planned else { return };
+            if !self.may_lack_replicas || self.replicas_checked == image.applied {
+                return;
+            }
+
+            let situation = situation(image, context);
+            let Some(records) = default_replication::next_addition(situation, configured) else {
+                self.may_lack_replicas = default_replication::is_unfinished(situation, configured);
+                self.replicas_checked = image.applied;
+                return;
+            };
+
             // If the proposal fails as busy, it is retried at the end of the next turn.
             if self.propose_records(records, context).is_err() {
                 return;
             }
         }
+    }
+
+    /// Stores the brokers' options and the progress of topic changes, and answers the commands that wait for it.
+    pub fn follow_topic_changes<P>(&mut self, context: &mut Context<'_, '_, P>) {
+        // If a proposal fails as busy, it is retried at the end of the next turn.
+        let own_options = context.config().topic_options;
+        if let Some(image) = self.planned()
+            && let Some(record) =
+                topic_defaults::follow_options(situation(image, context), own_options)
+        {
+            let mut records = vec![record];
+            topic_changes::track(image, ALL_TOPICS, &mut records);
+            let _proposed = self.propose_records(records, context);
+        }
+
+        if let Some(image) = self.planned() {
+            let records = topic_changes::advance(situation(image, context), self.image.applied);
+            if !records.is_empty() {
+                let _proposed = self.propose_records(records, context);
+            }
+        }
+
+        let conditions = context.peers().conditions();
+        self.answer_waiting(context.now().monotonic, conditions, context.effects());
     }
 
     /// Periodically drops brokers that are down from the reassignments that are adding them, if they keep a lost or

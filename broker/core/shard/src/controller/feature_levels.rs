@@ -67,7 +67,11 @@ pub(super) fn raise(situation: Situation<'_>, asked: u32) -> Plan {
     }
 
     // A restarted broker counts as up before its first heartbeat. Until then, its level is that of the old process.
-    let is_restarting = |node: &NodeId| conditions.get(node).is_some_and(|it| it.stopping);
+    let is_restarting = |node: &NodeId| {
+        conditions
+            .get(node)
+            .is_some_and(|it| it.stopping || it.is_outdated)
+    };
     if image.brokers.keys().any(is_restarting) {
         return Err(ControllerError::Busy);
     }

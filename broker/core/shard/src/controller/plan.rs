@@ -11,11 +11,12 @@ use super::situation::{at_most, find_topic};
 use super::topic_names::check_topic_name;
 use super::{
     access, backups, balancer, brokers, feature_levels, group_configs, internal_topics,
-    leader_balance, links, reassignment, rebuilds, recovery, schemas, splits, topic_defaults,
+    leader_balance, links, reassignment, rebuilds, recovery, schemas, splits, topic_changes,
+    topic_defaults,
 };
 use crate::image::{MetadataImage, TopicImage};
-use crate::limits::{CLUSTER_PARTITIONS_MAX, PRODUCER_IDS_BLOCK};
-use crate::topic_configs::defaults::fallback_of;
+use crate::limits::{CLUSTER_PARTITIONS_MAX, DEFAULT_REPLICATION_LEVEL, PRODUCER_IDS_BLOCK};
+use crate::topic_configs::defaults::{DEFAULT_REPLICATION, fallback_of};
 use crate::topic_configs::links::check_read_only;
 use crate::topic_configs::{
     check_config, check_config_combination, check_config_level, check_config_name,
@@ -68,6 +69,7 @@ pub fn plan(situation: Situation<'_>, command: &ControllerCommand) -> Plan {
             create_topic(situation, *id, name, (counts, assignment), configs)
         }
         ControllerCommand::DeleteTopic { name, id } => {
+            topic_changes::check_not_deleting(situation, name)?;
             let topic = find_topic(image, name)?;
             if id.is_some_and(|id| id != topic.id) {
                 return Err(ControllerError::UnknownTopic { name: name.clone() });
@@ -204,6 +206,8 @@ pub(super) fn create_topic(
         reason,
     })?;
 
+    topic_changes::check_not_deleting(situation, name)?;
+
     if let Some(topic) = image.topics.named(name) {
         if topic.id == id {
             // This is a retry of the request that created the topic, whose reply was lost.
@@ -219,6 +223,10 @@ pub(super) fn create_topic(
             name: name.to_owned(),
         });
     }
+
+    let mut configs = configs.clone();
+    let default_replication = configs.remove_entry(DEFAULT_REPLICATION);
+    let configs = &configs;
 
     let assigned = assign(image, assignment)?;
     let (partitions, replication) = match assigned.first() {
@@ -261,7 +269,7 @@ pub(super) fn create_topic(
         check_config_level(name, value, image.feature_level)?;
     }
 
-    let configs = tables::completed(configs, count, image.feature_level)?;
+    let mut configs = tables::completed(configs, count, image.feature_level)?;
     check_config_combination(&configs, replication)?;
     internal_topics::check_created(name, &configs)?;
     check_read_only(&configs, internal_topics::is_internal(name))?;
@@ -294,6 +302,10 @@ pub(super) fn create_topic(
     // Internal topics are exempt, because consumer groups cannot work without theirs.
     if !internal_topics::is_internal(name) {
         check_capacity(situation, &partitions)?;
+    }
+
+    if image.feature_level >= DEFAULT_REPLICATION_LEVEL && assignment.is_empty() {
+        configs.extend(default_replication);
     }
 
     let record = MetadataRecord::TopicCreated {
@@ -335,6 +347,7 @@ pub(super) fn alter_topic(
                 check_config_level(name, value, image.feature_level)?;
                 configs.insert(name.clone(), value.clone());
             }
+            None if name == DEFAULT_REPLICATION => check_config_name(name)?,
             // A config that an older version accepted can be removed even if this version does not know it.
             None if configs.remove(name).is_none() => check_config_name(name)?,
             None => {}

@@ -186,6 +186,7 @@ fn weight(record: &MetadataRecord) -> usize {
         | MetadataRecord::TopicDeleted { .. }
         | MetadataRecord::TopicDefaults { .. }
         | MetadataRecord::TopicConfigured { .. }
+        | MetadataRecord::TopicChange(_)
         | MetadataRecord::PartitionPlaced { .. }
         | MetadataRecord::LeadersPinned { .. }
         | MetadataRecord::Backups(_)
@@ -286,7 +287,13 @@ pub fn parts(image: &MetadataImage) -> Vec<SnapshotPart> {
         .chain(recovered)
         .chain(share_groups)
         .chain(balancer)
-        .chain(backups);
+        .chain(backups)
+        .chain(
+            image
+                .topic_changes
+                .records()
+                .map(MetadataRecord::TopicChange),
+        );
 
     let topics = image.topics.iter().flat_map(|topic| topic_records(topic));
     let schemas = schema_records(&image.schemas);
@@ -443,6 +450,7 @@ fn record_bytes(record: &MetadataRecord) -> usize {
         return 3 * TEXT_BYTES_MAX;
     }
     if let MetadataRecord::Link(_)
+    | MetadataRecord::TopicChange(_)
     | MetadataRecord::PartitionPlaced { .. }
     | MetadataRecord::MovesMarked { .. } = record
     {
@@ -586,6 +594,7 @@ pub fn restored(
             | MetadataRecord::Access(_)
             | MetadataRecord::TableBound(_)
             | MetadataRecord::Link(_)
+            | MetadataRecord::TopicChange(_)
             | MetadataRecord::Backups(_)
             | MetadataRecord::Balancer(_)
             | MetadataRecord::SubjectConfigured { .. } => apply(&mut image, record)?,

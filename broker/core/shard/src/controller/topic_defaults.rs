@@ -1,11 +1,12 @@
-//! Plans changes to the cluster-wide defaults of topic configs.
+//! Plans changes to the cluster-wide defaults of topic configs, and to the brokers' options that are stored with them.
 
 mod inheritance;
 
 use super::situation::{Plan, Situation, check_value_length};
 use crate::image::TopicImage;
-use crate::limits::{TOPIC_DEFAULT_BYTES_MAX, TOPIC_DEFAULTS_LEVEL};
+use crate::limits::{TOPIC_DEFAULT_BYTES_MAX, TOPIC_DEFAULTS_LEVEL, TOPIC_OPTIONS_LEVEL};
 use crate::topic_configs::defaults::{SYNONYMS, topic_key};
+use crate::topic_configs::options::TopicOptions;
 use crate::topic_configs::{capped, check_config_combination, invalid, tiers};
 use crate::types::{ConfigFault, ControllerReply};
 use crate::upgrade_hint::upgrade_hint;
@@ -22,7 +23,9 @@ pub(super) fn alter(situation: Situation<'_>, changes: &BTreeMap<String, Option<
 
     for (name, value) in changes {
         let Some(value) = value else {
-            configs.remove(name);
+            if topic_key(name).is_some() {
+                configs.remove(name);
+            }
             continue;
         };
 
@@ -46,6 +49,32 @@ pub(super) fn alter(situation: Situation<'_>, changes: &BTreeMap<String, Option<
     let record =
         (configs != *image.topic_defaults).then_some(MetadataRecord::TopicDefaults { configs });
     Ok((record.into_iter().collect(), ControllerReply::Done))
+}
+
+/// Returns the record that stores the brokers' options, if they have changed. While the options of one broker are
+/// unknown, no value is lowered.
+pub(super) fn follow_options(
+    situation: Situation<'_>,
+    own: TopicOptions,
+) -> Option<MetadataRecord> {
+    let image = situation.image;
+    if image.feature_level < TOPIC_OPTIONS_LEVEL {
+        return None;
+    }
+
+    let stored = TopicOptions::stored_in(&image.topic_defaults);
+    let mut options = own;
+    for node in image.brokers.keys() {
+        let reported = situation.conditions.get(node);
+        options = options.merged(reported.map_or(stored, |it| it.topic_options));
+    }
+    if options == stored {
+        return None;
+    }
+
+    let mut configs = BTreeMap::clone(&image.topic_defaults);
+    options.store_in(&mut configs);
+    Some(MetadataRecord::TopicDefaults { configs })
 }
 
 fn check(name: &str, value: &str, feature_level: u32) -> Result<(), ConfigFault> {

@@ -7,7 +7,7 @@
 use super::{Group, Stage, Turn};
 use crate::limits::{PARKED_QUERIES_MAX, RECOVERY_LEVEL};
 use crate::types::{Assurance, Effect, FetchError, Reply, RequestId, SideMessage};
-use raftline_proto::ids::{Index, NodeId, Term};
+use raftline_proto::ids::{GroupId, Index, NodeId, Term};
 use raftline_proto::time::Monotonic;
 use raftline_raft::Raft;
 use raftline_raft::types::Round;
@@ -60,6 +60,15 @@ impl Group {
                 term: Term::ZERO,
             }),
             Stage::Closed(closed) => Err(FetchError::Storage(closed.reason.clone())),
+            // The topic may have been deleted and created again.
+            Stage::Open(raft)
+                if turn.admission.has_stale_metadata && self.id != GroupId::COORDINATOR =>
+            {
+                Err(FetchError::NotLeader {
+                    leader: None,
+                    term: raft.term(),
+                })
+            }
             Stage::Open(_) if assurance == Assurance::Lease && self.has_lease(turn) => {
                 Ok(Assurance::Lease)
             }

@@ -151,6 +151,11 @@ impl<'a> RaftStatus<'a> {
         self.raft.settled_membership()
     }
 
+    /// Returns whether this replica's log has an entry of the current term.
+    pub fn has_entry_of_term(&self) -> bool {
+        self.raft.last().term == self.term()
+    }
+
     /// Returns the index of this replica's last entry.
     pub fn last(&self) -> Index {
         self.raft.last().index

@@ -154,7 +154,18 @@ impl Partition {
         query: OffsetQuery,
         context: &mut Context<'_, '_, P>,
     ) {
-        self.park_query(LeaderQuery::Offset(request, query), context);
+        let question = LeaderQuery::Offset(request, query);
+
+        // This query confirms a state machine's reads, and its topic may have been deleted and created again.
+        if matches!(query, OffsetQuery::LatestIn(_)) && context.admission().has_stale_metadata {
+            let why = FetchError::NotLeader {
+                leader: None,
+                term: context.term(),
+            };
+            return context.effect(question.refuse(why));
+        }
+
+        self.park_query(question, context);
     }
 
     /// Makes a query wait until a majority has confirmed that this replica still leads.

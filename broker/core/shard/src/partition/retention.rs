@@ -1,7 +1,7 @@
 //! Time-based and size-based retention. The leader finds the whole segments that exceed a limit, and deletes their
 //! records with a command in the log, as for a client (`delete_records.rs`). All replicas therefore start at the same
 //! offset, whatever their clocks say. Each then removes its own segments that hold only deleted records. A leader whose
-//! wall clock is distrusted deletes nothing by age.
+//! wall clock is distrusted deletes nothing by age, and one without a controller deletes nothing at all.
 //!
 //! Each shard has one retention timer, which also triggers compaction checks, and runs only while a partition may have
 //! something to remove. Long retention times are checked rarely, and sizes only after growth.
@@ -184,7 +184,10 @@ impl Partition {
         retention.held = PendingTrim::No;
         retention.was_repeated = false;
 
-        if leads {
+        if leads && !context.admission().may_clean_up {
+            retention.due = now.monotonic + context.config().timings.retention_interval;
+            retention.bytes_seen = None;
+        } else if leads {
             self.measure_local(context);
 
             let older_than = self.segment_age_limit(context);

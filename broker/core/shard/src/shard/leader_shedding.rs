@@ -34,7 +34,14 @@ impl Shard {
         let is_fit =
             self.is_broker_fit() && condition.is_none_or(|own| own.stopped_machines.is_empty());
 
-        self.shedding_due = (!is_fit).then_some(now.monotonic);
+        self.shedding_due = if !is_fit {
+            Some(now.monotonic)
+        } else if self.peers.is_cut_off(self.config.node) {
+            // The controller may only be changing.
+            Some(now.monotonic + self.config.timings.election_max)
+        } else {
+            None
+        };
         self.tick_shedding(now, effects);
     }
 
@@ -47,7 +54,7 @@ impl Shard {
         self.shedding_due = Some(now.monotonic + self.config.timings.election_max);
 
         let own = self.config.node;
-        let is_broker_fit = self.is_broker_fit();
+        let is_broker_fit = self.is_broker_fit() && !self.peers.is_cut_off(own);
         let led = self
             .groups
             .iter()

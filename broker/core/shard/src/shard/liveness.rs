@@ -18,6 +18,27 @@ impl Shard {
         change: LivenessChange,
         effects: &mut Vec<Effect<P>>,
     ) {
+        let was = self.peers.clone();
+        self.peers.follow(now.monotonic, node, change.clone());
+        self.update_cleanup_hold();
+
+        // The controller may wait for this broker's progress or options.
+        if let Some(replica) = self.groups.get_mut(&GroupId::COORDINATOR) {
+            self.dirty.add(&mut replica.group, Change::Any);
+        }
+
+        let own = self.config.node;
+        let has_same_health = match (&change, was.conditions().get(&node)) {
+            (LivenessChange::Condition(condition), Some(known)) => known.has_same_health(condition),
+            _ => false,
+        };
+        if (node == own && !has_same_health) || was.is_cut_off(own) != self.peers.is_cut_off(own) {
+            self.update_shedding(now, effects);
+        }
+        if has_same_health {
+            return;
+        }
+
         let shared: Vec<GroupId> = self
             .groups
             .iter()
@@ -26,12 +47,6 @@ impl Shard {
             })
             .map(|(id, _)| *id)
             .collect();
-
-        let was = self.peers.clone();
-        self.peers.follow(now.monotonic, node, change.clone());
-        if node == self.config.node {
-            self.update_shedding(now, effects);
-        }
 
         let well_since = self.peers.healthy_since(node);
         if well_since.is_some() && well_since != was.healthy_since(node) {

@@ -135,6 +135,8 @@ impl Shard {
         }
 
         self.delete_leftovers(&image, effects);
+        self.follow_topic_changes(effects);
+        self.update_cleanup_hold();
     }
 
     /// Restarts a replica that was offline and whose log has been repaired. The log is loaded in the same way as after

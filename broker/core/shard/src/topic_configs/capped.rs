@@ -38,6 +38,18 @@ pub fn warnings(configs: &BTreeMap<String, String>, replicas: usize) -> Vec<Stri
     warnings
 }
 
+/// Returns a sentence if a new topic's replication factor gives less than it seems to.
+#[must_use]
+pub const fn replication_warning(replicas: u32) -> Option<&'static str> {
+    if replicas == 2 {
+        Some(
+            "with 2 replicas, writes stop when either broker is down, because a majority needs both. Use 3",
+        )
+    } else {
+        None
+    }
+}
+
 /// Returns the value that a cluster at this feature level can store for a broker's option.
 #[must_use]
 pub fn storable(name: &str, value: String, feature_level: u32) -> String {

@@ -1,8 +1,9 @@
 //! The names of the cluster-wide defaults of topic configs, which Kafka calls dynamic default broker configs (KIP-226),
 //! and of a topic's fallbacks.
 //!
-//! A fallback is the value of a broker's `--default-*` option, stored with the topic so that all replicas agree on it.
-//! Commands and metadata records carry it among the topic's configs, under a prefixed name.
+//! A fallback is a floor for a broker's `--default-*` option. A topic has fallbacks if it is older than the options in
+//! the metadata, or was restored. Commands and metadata records carry them among the topic's configs, under prefixed
+//! names.
 
 use super::ConfigKey;
 use alloc::collections::BTreeMap;
@@ -45,8 +46,11 @@ pub fn fallback_of(stored_name: &str) -> Option<&'static str> {
 
 const FALLBACK_PREFIX: &str = "raftline.fallback.";
 
+/// The name, among a topic's stored configs, of the mark that nobody chose its replication factor.
+pub const DEFAULT_REPLICATION: &str = "raftline.default.replication";
+
 /// The topic configs for which a broker has an option.
-const WITH_FALLBACK: [&str; 4] = [
+pub const WITH_FALLBACK: [&str; 4] = [
     "max.message.bytes",
     "retention.bytes",
     "retention.ms",

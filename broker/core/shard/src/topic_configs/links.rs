@@ -201,7 +201,7 @@ fn translated(source: &Configs, copied: &mut CopiedConfigs) -> Configs {
             MESSAGE_TIMESTAMP_AFTER_MAX_MS,
             MESSAGE_TIMESTAMP_BEFORE_MAX_MS,
         ] {
-            if key.integer(source) == Some(i64::MAX) {
+            if !source.contains_key(key.name) || key.integer(source) == Some(i64::MAX) {
                 configs.insert(key.name.to_owned(), difference.clone());
             }
         }

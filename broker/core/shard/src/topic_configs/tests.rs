@@ -417,20 +417,17 @@ fn retention_applies_only_if_the_cleanup_policy_deletes() {
 }
 
 #[test]
-fn timestamps_are_bounded_only_if_a_limit_is_set() {
+fn timestamps_may_be_an_hour_ahead_unless_a_limit_is_set() {
     let now = Timestamp(1_000_000);
     let taken = |entries: &[(&str, &str)]| {
         valid_timestamp_range(&configs(entries), now).map(|(first, last)| (first.get(), last.get()))
     };
     let before = "message.timestamp.before.max.ms";
     let after = "message.timestamp.after.max.ms";
-    assert_eq!(taken(&[]), None);
+    assert_eq!(taken(&[]), Some((i64::MIN, 4_600_000)));
     assert_eq!(taken(&[(after, "9223372036854775807")]), None);
-    assert_eq!(
-        taken(&[(after, "100")]),
-        Some((i64::MIN + 1_000_001, 1_000_100))
-    );
-    assert_eq!(taken(&[(before, "100")]), Some((999_900, i64::MAX)));
+    assert_eq!(taken(&[(after, "100")]), Some((i64::MIN, 1_000_100)));
+    assert_eq!(taken(&[(before, "100")]), Some((999_900, 4_600_000)));
     assert_eq!(
         taken(&[(before, "0"), (after, "0")]),
         Some((1_000_000, 1_000_000))

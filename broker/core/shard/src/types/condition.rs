@@ -1,10 +1,12 @@
 //! The health and capabilities that brokers report to each other in heartbeats.
 
 use super::FreeCapacity;
+use crate::limits::UNCONFIRMED_CHANGES_MAX;
+use crate::topic_configs::options::TopicOptions;
 use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-use raftline_proto::ids::GroupId;
+use raftline_proto::ids::{GroupId, Index};
 
 /// A broker's self-reported health and capabilities.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -35,6 +37,53 @@ pub struct Condition {
     /// The Raft groups whose state machine has failed, is blocked or is loading on the broker. Their replicas vote,
     /// but should not lead.
     pub stopped_machines: Arc<BTreeSet<GroupId>>,
+    /// Whether the broker has no contact with a controller. It then deletes no records by retention or compaction.
+    pub lacks_controller: bool,
+    /// Whether the broker has reconnected since it reported this condition, perhaps as another version. Not sent.
+    pub is_outdated: bool,
+    pub topic_changes: ChangeProgress,
+    pub topic_options: TopicOptions,
+}
+
+/// How far a shard or a broker has applied the deletions and config changes of topics.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ChangeProgress {
+    /// The metadata index of the last applied change.
+    pub applied: Index,
+    /// The pending changes for which some replica has not yet followed a leader that has applied them, in ascending
+    /// order. If there are [`UNCONFIRMED_CHANGES_MAX`], all later changes are unconfirmed too.
+    pub unconfirmed: Vec<Index>,
+}
+
+impl ChangeProgress {
+    /// Returns the progress of a broker, given that of its shards.
+    pub fn of_shards<'a>(shards: impl IntoIterator<Item = &'a Self>) -> Self {
+        let mut applied = None;
+        let mut unconfirmed = BTreeSet::<Index>::new();
+        for shard in shards {
+            applied = Some(shard.applied.min(applied.unwrap_or(shard.applied)));
+            unconfirmed.extend(&shard.unconfirmed);
+        }
+
+        Self {
+            applied: applied.unwrap_or_default(),
+            unconfirmed: unconfirmed
+                .into_iter()
+                .take(UNCONFIRMED_CHANGES_MAX)
+                .collect(),
+        }
+    }
+
+    /// Returns whether the replicas have applied the change, and help no leader that lacks it.
+    #[must_use]
+    pub fn confirms(&self, change: Index) -> bool {
+        let is_unconfirmed = match self.unconfirmed.binary_search(&change) {
+            Ok(_) => true,
+            Err(position) => position == UNCONFIRMED_CHANGES_MAX,
+        };
+
+        self.applied >= change && !is_unconfirmed
+    }
 }
 
 impl Condition {
@@ -42,6 +91,18 @@ impl Condition {
     #[must_use]
     pub fn is_healthy(&self) -> bool {
         self.stuck.is_empty() && !self.full && !self.slow && !self.stopping && !self.metadata_closed
+    }
+
+    /// Returns whether the two conditions are equal, apart from their age and how far the broker follows the metadata.
+    #[must_use]
+    pub fn has_same_health(&self, other: &Self) -> bool {
+        let aligned = Self {
+            lacks_controller: other.lacks_controller,
+            is_outdated: other.is_outdated,
+            topic_changes: other.topic_changes.clone(),
+            ..self.clone()
+        };
+        aligned == *other
     }
 
     /// Returns whether the shard that holds `group` is stuck, even though its broker is up.

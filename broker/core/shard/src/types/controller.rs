@@ -16,6 +16,7 @@ use raftline_proto::ids::{
 use raftline_proto::metadata::{BrokerRecord, Schema};
 use raftline_proto::released_texts::removal_clause;
 use raftline_proto::table_binding::TableBinding;
+use raftline_proto::topic_change::ALL_TOPICS;
 
 /// A request for the controller to change or confirm the metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -310,6 +311,14 @@ pub enum ControllerError {
     OutcomeUnknown,
     /// The controller cannot accept the command now, and it can be retried.
     Busy,
+    /// A deletion or config change is stored, but some partition can still act without it.
+    ChangePending {
+        /// The topic's name, or an empty one for the cluster-wide defaults.
+        topic: String,
+        is_deletion: bool,
+        /// The brokers that have not applied the change, and that a partition needs.
+        brokers: Vec<NodeId>,
+    },
     /// A topic with this name already exists.
     TopicExists { name: String },
     /// No topic with this name exists.
@@ -482,6 +491,24 @@ impl fmt::Display for ControllerError {
                 "nothing was done, because the broker is busy or another change is \
                     still in progress: try again in a moment",
             ),
+            Self::ChangePending { topic, is_deletion, brokers } => {
+                let name = DisplayName(topic);
+                match (topic.as_str(), is_deletion) {
+                    (ALL_TOPICS, _) => formatter.write_str("the change of the cluster-wide defaults")?,
+                    (_, true) => write!(formatter, "the deletion of topic `{name}`")?,
+                    (_, false) => write!(formatter, "the config change of topic `{name}`")?,
+                }
+
+                let ids: Vec<String> = brokers.iter().map(|node| alloc::format!("{node}")).collect();
+                let (subject, verb) = if ids.len() == 1 { ("broker", "has") } else { ("brokers", "have") };
+                write!(
+                    formatter,
+                    " is pending, because {subject} {} {verb} not applied it. It finishes by itself when a \
+                     majority of each partition's replicas reaches the controller. If a broker is gone for \
+                     good, run `raftline cluster replace` for it",
+                    ids.join(", ")
+                )
+            }
             Self::TopicExists { name } => write!(formatter, "topic `{}` already exists", DisplayName(name)),
             Self::UnknownTopic { name } => write!(
                 formatter,

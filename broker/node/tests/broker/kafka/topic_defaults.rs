@@ -146,7 +146,7 @@ async fn an_option_is_the_brokers_value_and_applies_after_the_cluster_wide_defau
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_default_that_hides_an_option_cannot_be_deleted_while_a_topic_lacks_a_fallback() {
+async fn deleting_a_default_gives_an_older_topic_the_brokers_option() {
     let lone = SingleBroker::with_topic("t", 1).await;
     let lone = lone.restart_with("t", &["--default-retention-ms=-1"]).await;
     let connection = &mut lone.connect().await;
@@ -157,8 +157,10 @@ async fn a_default_that_hides_an_option_cannot_be_deleted_while_a_topic_lacks_a_
     );
     assert_eq!(
         alter_broker(connection, "", "log.retention.ms", None).await,
-        40
+        0
     );
+    let found = synonyms(connection, TOPIC, "t", "retention.ms").await;
+    assert!(found.starts_with("4:log.retention.ms=-1 5:"), "{found}");
 
     lone.stop().await;
 }

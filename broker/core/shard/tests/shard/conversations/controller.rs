@@ -8,7 +8,7 @@ use raftline_proto::ids::{
 };
 use raftline_proto::metadata::{BrokerRecord, MetadataRecord, PartitionRecord};
 use raftline_shard::controller::internal_topics::GROUPS;
-use raftline_shard::limits::PRODUCER_IDS_BLOCK;
+use raftline_shard::limits::{FEATURE_LEVEL_MAX, PRODUCER_IDS_BLOCK};
 use raftline_shard::types::{
     ConfigFault, ControllerCommand, ControllerError, ControllerReply, Event, FetchError, LogConfig,
     Pinning, ProduceError, Reply, ShardAlarm,
@@ -952,4 +952,26 @@ fn a_broker_behind_the_metadata_log_start_catches_up_from_a_snapshot() {
 
     world.produce(kept, "as ever").expect("accepted");
     world.assert_no_alarms();
+}
+
+#[test]
+fn an_upgrade_is_not_finalized_at_the_level_of_a_process_that_has_been_replaced() {
+    let mut world = World::registered();
+    let controller = world.leader(GroupId::COORDINATOR);
+    let restarted = if controller == N1 { N2 } else { N1 };
+    let finalize = ControllerCommand::RaiseFeatureLevel { level: 0 };
+
+    world.isolate(restarted);
+    let now = world.now;
+    world
+        .node(controller)
+        .with_heartbeats(|monitor, actions| monitor.connected(restarted, now, actions));
+    assert_eq!(world.command(finalize.clone()), Err(ControllerError::Busy));
+
+    world.heal();
+    world.run_for(Duration::from_secs(1));
+    assert_eq!(
+        world.command(finalize),
+        Ok(ControllerReply::FeatureLevel(FEATURE_LEVEL_MAX))
+    );
 }

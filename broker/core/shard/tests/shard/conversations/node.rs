@@ -10,8 +10,9 @@ use raftline_proto::transactions::AbortedRange;
 use raftline_raft::types::{AppendResult, Message, ReplicateOutcome, Replicated, Role};
 use raftline_shard::heartbeat::{HeartbeatAction, HeartbeatMonitor, ShardVitals, Vitals};
 use raftline_shard::types::{
-    CompactionRule, ControllerCommand, Effect, Event, FetchRequest, FindBy, LogConfig, LogRead,
-    OpenedGroup, ProduceRequest, RepairOutcome, Reply, RequestId, ShardAlarm, SnapshotWrite, Trim,
+    ChangeProgress, CompactionRule, ControllerCommand, Effect, Event, FetchRequest, FindBy,
+    LogConfig, LogRead, OpenedGroup, ProduceRequest, RepairOutcome, Reply, RequestId, ShardAlarm,
+    SnapshotWrite, Trim,
 };
 use raftline_shard::{Shard, ShardConfig};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -71,6 +72,10 @@ pub struct Node {
     pub hung: BTreeMap<usize, Monotonic>,
     /// If true, the disk is full and rejects appends.
     pub full: bool,
+    /// If true, every heartbeat finds an fsync that has taken a second.
+    pub slow: bool,
+    /// If true, the node reports that it does not follow the metadata.
+    pub metadata_closed: bool,
     /// The duration of a batch of fsyncs, in microseconds.
     pub sync_us: u64,
     /// If true, no segment is ever removed.
@@ -96,6 +101,8 @@ impl Node {
             skew_ms: 0,
             hung: BTreeMap::new(),
             full: false,
+            slow: false,
+            metadata_closed: false,
             sync_us: 0,
             keeps_files: false,
             cannot_compact: false,
@@ -228,11 +235,18 @@ impl Node {
         let Some(process) = &mut self.process else {
             return;
         };
+        let progress = ChangeProgress::of_shards(process.shards.iter().map(Shard::change_progress));
+        process.pulse.set_topic_changes(progress, now.monotonic);
+        process.pulse.set_controller(process.shards[0].controller());
         if process.pulse.deadline() > now.monotonic {
             return;
         }
 
-        let syncs = process.round.as_ref().map(|round| round.began_at);
+        let syncs = if self.slow {
+            Some(Monotonic(now.monotonic.0 - 1_000_000))
+        } else {
+            process.round.as_ref().map(|round| round.began_at)
+        };
         let vitals = |shard: usize| {
             let turn = self.hung.get(&shard).copied();
             ShardVitals {
@@ -252,7 +266,7 @@ impl Node {
             synced,
             probe,
             full,
-            metadata_closed: false,
+            metadata_closed: self.metadata_closed,
             recorded: 0,
         };
 

@@ -4,9 +4,7 @@ use crate::conversations::world::{End, N1, N2, N3, World};
 use core::time::Duration;
 use raftline_proto::balancer::BalancerState;
 use raftline_proto::ids::{GroupId, Incarnation, NodeId, PartitionIndex};
-use raftline_shard::types::{
-    BalancerCommand, Condition, ControllerCommand, Event, FailureCause, LivenessChange, Pinning,
-};
+use raftline_shard::types::{BalancerCommand, ControllerCommand, Event, FailureCause, Pinning};
 use std::collections::BTreeMap;
 
 /// How long a node must be healthy before leadership returns to it.
@@ -311,17 +309,7 @@ fn the_next_priority_leads_when_the_highest_is_removed() {
 #[test]
 fn a_node_with_a_slow_disk_sheds_its_leaderships() {
     let (mut world, groups) = wide();
-    let change = LivenessChange::Condition(Condition {
-        slow: true,
-        ..Condition::default()
-    });
-
-    for node in [N1, N2, N3] {
-        world.node(node).submit(Event::Liveness {
-            peer: N1,
-            change: change.clone(),
-        });
-    }
+    world.node(N1).slow = true;
 
     world.run_for(AFTER * 3);
     assert_eq!(led(&mut world, &groups)[0], 0);
@@ -330,17 +318,7 @@ fn a_node_with_a_slow_disk_sheds_its_leaderships() {
 #[test]
 fn a_node_that_does_not_follow_the_metadata_sheds_its_leaderships() {
     let (mut world, groups) = wide();
-    let change = LivenessChange::Condition(Condition {
-        metadata_closed: true,
-        ..Condition::default()
-    });
-
-    for node in [N1, N2, N3] {
-        world.node(node).submit(Event::Liveness {
-            peer: N1,
-            change: change.clone(),
-        });
-    }
+    world.node(N1).metadata_closed = true;
 
     world.run_for(AFTER * 3);
     assert_eq!(led(&mut world, &groups)[0], 0);
