@@ -135,6 +135,7 @@ pub fn replay_command(workload: Workload, seed: u64) -> String {
         Workload::Counter => format!("just sim --counter --seed {seed}"),
         Workload::Link => format!("just sim --link --seed {seed}"),
         Workload::Bucket => format!("just sim --bucket --seed {seed}"),
+        Workload::TopicChanges => format!("just sim --topic-changes --seed {seed}"),
         Workload::Balancer => format!("just sim --balancer --seed {seed}"),
     }
 }

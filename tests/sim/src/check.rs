@@ -36,6 +36,7 @@ mod retention;
 mod schemas;
 mod shares;
 mod tables;
+mod topic_changes;
 mod vote_durable;
 mod watermark;
 
@@ -113,6 +114,7 @@ impl Default for Checks {
                 Box::<cluster_link::LinkSafety>::default(),
                 Box::<bucket::BucketSafety>::default(),
                 Box::<balancer::BalancerSafety>::default(),
+                Box::<topic_changes::ChangesAreFinal>::default(),
                 Box::new(isolation::ReadIsolation),
                 Box::<hanging::NothingHangs>::default(),
                 Box::<atomicity::Atomicity>::default(),

@@ -48,6 +48,9 @@ pub struct SimArgs {
     /// Run every seed on four to six brokers, with the balancer in its automatic mode.
     #[arg(long, conflicts_with_all = ["counter", "link", "bucket"])]
     balancer: bool,
+    /// Run every seed on five brokers, and change, delete and recreate a topic that is cut off from the controller.
+    #[arg(long, conflicts_with_all = ["counter", "link", "bucket", "balancer"])]
+    topic_changes: bool,
     /// Run only seeds that include this fault.
     #[arg(long, value_name = "FAULT")]
     with: Option<Fault>,
@@ -79,6 +82,8 @@ pub fn run(sim: &SimArgs) -> ExitCode {
         Workload::Bucket
     } else if sim.balancer {
         Workload::Balancer
+    } else if sim.topic_changes {
+        Workload::TopicChanges
     } else {
         Workload::Standard
     };

@@ -5,6 +5,7 @@ pub mod balancer;
 pub mod bucket;
 pub mod counter;
 pub mod shares;
+pub mod topic_changes;
 pub mod transactions;
 
 use std::collections::BTreeMap;
@@ -478,6 +479,8 @@ pub enum Fact<'a> {
     Bucket(bucket::BucketFact<'a>),
     /// The balancer decided on a move, or its environment changed.
     Balancer(balancer::BalancerFact<'a>),
+    /// The changing topic was changed, written or read.
+    TopicChange(topic_changes::TopicChangeFact),
     /// A link began to copy into a partition.
     Linked {
         group: GroupId,

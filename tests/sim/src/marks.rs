@@ -321,13 +321,25 @@ pub enum Mark {
     RestartedInTurn,
     /// A broker stayed down until all its replicas were replaced.
     LostBrokerReplaced,
+    /// A config change was reported as pending. This mark and the next ones need [`Workload::TopicChanges`].
+    ConfigChangePending,
+    /// A deletion was reported as pending.
+    DeletionPending,
+    /// A change succeeded although a replica had not applied it.
+    ChangedWithoutReplica,
+    /// A broker without a controller acknowledged a write.
+    WrittenWithoutController,
+    /// A deleted topic was created again.
+    TopicRecreated,
 }
 
 impl Mark {
     /// Returns the workload whose campaigns must reach this situation.
     #[must_use]
     pub fn workload(self) -> Workload {
-        if self >= Self::MovedForLostReplica {
+        if self >= Self::ConfigChangePending {
+            Workload::TopicChanges
+        } else if self >= Self::MovedForLostReplica {
             Workload::Balancer
         } else if self >= Self::ServedFromBucket {
             Workload::Bucket
@@ -342,7 +354,7 @@ impl Mark {
 }
 
 /// Every situation that the simulator must cover, in declaration order. [`Marks`] indexes its counters in this order.
-pub const ALL: [Mark; 155] = [
+pub const ALL: [Mark; 160] = [
     Mark::FollowerTruncates,
     Mark::OldTermPendingAtElection,
     Mark::TornTailCut,
@@ -498,6 +510,11 @@ pub const ALL: [Mark; 155] = [
     Mark::BrokerFlapped,
     Mark::RestartedInTurn,
     Mark::LostBrokerReplaced,
+    Mark::ConfigChangePending,
+    Mark::DeletionPending,
+    Mark::ChangedWithoutReplica,
+    Mark::WrittenWithoutController,
+    Mark::TopicRecreated,
 ];
 
 /// How often each situation occurred that the simulator must cover.

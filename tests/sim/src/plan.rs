@@ -5,6 +5,7 @@ mod balancer;
 mod cluster_link;
 mod machines;
 mod tiering;
+mod topic_changes;
 mod topology;
 
 pub use balancer::{BalancerLoad, Scenario};
@@ -82,6 +83,8 @@ pub enum Workload {
     Bucket,
     /// The seed's cluster gets four to six brokers, and balances itself.
     Balancer,
+    /// The seed's cluster gets five brokers, and a topic that is changed while it is cut off from the controller.
+    TopicChanges,
 }
 
 impl Workload {
@@ -95,6 +98,7 @@ impl Workload {
             Self::Link => plan.draw_link(&mut Random::from_seed(seed ^ 0x1174)),
             Self::Bucket => plan.draw_bucket(&mut Random::from_seed(seed ^ 0xb0c7)),
             Self::Balancer => plan.draw_balancer(&mut Random::from_seed(seed ^ 0xba1a)),
+            Self::TopicChanges => plan.draw_changing_topic(&mut Random::from_seed(seed ^ 0xc4a9)),
         }
 
         plan
@@ -232,6 +236,8 @@ pub struct Upkeep {
     pub bucket: Option<BucketLoad>,
     /// The settings of the balancer, which only [`Workload::Balancer`] adds.
     pub balancer: Option<BalancerLoad>,
+    /// Whether the run has the topic that [`Workload::TopicChanges`] adds.
+    pub has_changing_topic: bool,
 }
 
 /// The settings for creating and altering extra topics that have no producers.
@@ -253,6 +259,7 @@ impl Upkeep {
             || self.shares.is_some()
             || self.counter.is_some()
             || self.link.is_some()
+            || self.has_changing_topic
             || self.configs.iter().any(|configs| !configs.is_empty())
     }
 

@@ -38,6 +38,7 @@ mod snapshot_crashes;
 mod tables;
 mod tasks;
 mod tiering;
+mod topic_changes;
 mod transaction_coordinators;
 mod transaction_relay;
 mod turn;
@@ -114,6 +115,8 @@ pub struct World {
     tasks: tasks::Tasks,
     tiering: tiering::Tiering,
     balancing: balancer::Balancing,
+    /// Whether the operator of [`topic_changes`] has a topic that it has not deleted yet.
+    is_changing_topic: bool,
     /// The time at which the faults stopped, or `None` while they continue.
     faults_ended_at: Option<Monotonic>,
     /// Whether the cluster has recovered. The share group's consumers then stop, so that it can become idle.
@@ -346,6 +349,7 @@ impl World {
             tasks: tasks::Tasks::default(),
             tiering: tiering::Tiering::default(),
             balancing: balancer::Balancing::default(),
+            is_changing_topic: false,
             faults_ended_at: None,
             has_recovered: false,
             rng,
@@ -382,6 +386,7 @@ impl World {
         }
         world.start_users();
         world.start_balancing();
+        world.start_topic_changes();
         world.schedule_growth_check();
         world
     }
@@ -554,6 +559,7 @@ impl World {
                     node: id,
                     start: start - 1,
                 };
+                self.require_current_metadata(life);
                 for (shard, effects) in effects.into_iter().enumerate() {
                     self.perform(life, shard, effects);
                 }

@@ -99,7 +99,9 @@ impl Admin {
                 ControllerError::NotLeader { leader } => self.leader = leader,
                 // Too few brokers are registered yet, so send the other commands first.
                 ControllerError::InvalidReplication { .. } => self.commands.rotate_left(1),
-                ControllerError::OutcomeUnknown | ControllerError::Busy => {}
+                ControllerError::OutcomeUnknown
+                | ControllerError::Busy
+                | ControllerError::ChangePending { .. } => {}
                 ControllerError::UnknownTopic { .. }
                 | ControllerError::UnknownPartition { .. }
                 | ControllerError::NoReassignment { .. }

@@ -195,6 +195,7 @@ impl TopicAdmin {
             Err(
                 ControllerError::OutcomeUnknown
                 | ControllerError::Busy
+                | ControllerError::ChangePending { .. }
                 | ControllerError::InvalidReplication { .. },
             ) => {}
             // An earlier attempt succeeded, but its response was lost.

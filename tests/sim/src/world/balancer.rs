@@ -102,7 +102,7 @@ impl World {
         ]
     }
 
-    fn lives(&self) -> Vec<Life> {
+    pub(super) fn lives(&self) -> Vec<Life> {
         self.nodes.values().filter_map(Node::life).collect()
     }
 

@@ -217,6 +217,9 @@ impl World {
             return Some("not all topics were created".to_owned());
         }
 
+        if self.is_changing_topic {
+            return Some("a topic's change is not in force yet".to_owned());
+        }
         if let Some(complaint) = self.unfinished_link() {
             return Some(complaint);
         }

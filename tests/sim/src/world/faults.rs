@@ -284,7 +284,7 @@ impl World {
         self.cut(pairs);
     }
 
-    fn cut(&mut self, pairs: Vec<(NodeId, NodeId)>) {
+    pub(super) fn cut(&mut self, pairs: Vec<(NodeId, NodeId)>) {
         self.network.cut(&pairs);
         let end = self.heap.now() + self.fault_duration() * 2;
         self.heap.push(end, Step::HealPartition(pairs));

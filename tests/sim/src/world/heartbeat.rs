@@ -7,7 +7,7 @@ use raftline_proto::time::{Monotonic, Now};
 use raftline_shard::heartbeat::{
     HeartbeatAction, HeartbeatMonitor, HeartbeatPayload, ShardVitals, Vitals,
 };
-use raftline_shard::types::Event;
+use raftline_shard::types::{ChangeProgress, Event, LivenessChange};
 use raftline_storage::SimDisk;
 
 use super::port::Port;
@@ -141,9 +141,36 @@ impl World {
             recorded,
         };
 
+        process
+            .heartbeat
+            .set_controller(process.shards[0].shard.controller());
         process.heartbeat.tick(clocks, vitals, &mut beats);
         self.perform_heartbeat_actions(life, beats);
         self.schedule_heartbeat(life);
+    }
+
+    /// Passes the shards' progress with topic changes to the monitor.
+    pub(super) fn announce_topic_changes(&mut self, life: Life) {
+        let Some(now) = self.clocks(life) else { return };
+        let Some(process) = self
+            .nodes
+            .get_mut(&life.node)
+            .and_then(|node| node.process.as_mut())
+        else {
+            return;
+        };
+
+        let shards = process
+            .shards
+            .iter()
+            .map(|unit| unit.shard.change_progress());
+        let progress = ChangeProgress::of_shards(shards);
+        let deadline = process.heartbeat.deadline();
+        process.heartbeat.set_topic_changes(progress, now.monotonic);
+
+        if process.heartbeat.deadline() < deadline {
+            self.schedule_heartbeat(life);
+        }
     }
 
     /// Schedules the monitor's next tick.
@@ -204,7 +231,9 @@ impl World {
                 HeartbeatAction::Notify { peer, change } => {
                     self.note_liveness(life, peer, &change);
 
-                    if peer == life.node {
+                    if peer == life.node
+                        && matches!(&change, LivenessChange::Condition(own) if !own.stuck.is_empty())
+                    {
                         self.mark(Mark::ShardStuck);
                     }
 

@@ -176,6 +176,7 @@ impl World {
             unit.executor.end_turn(clocks, port, answers)
         });
         self.report_turn(life, shard, touched);
+        self.announce_topic_changes(life);
         self.schedule_next(life, shard);
     }
 

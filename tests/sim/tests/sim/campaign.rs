@@ -48,6 +48,13 @@ fn the_balancer_repairs_the_cluster_and_then_stops() {
     must_pass(Workload::Balancer, &[0, 1, 2, 3], &[4, 9]);
 }
 
+#[test]
+fn nothing_contradicts_a_topic_change_that_has_succeeded() {
+    let seeds: Vec<u64> = (0..12).collect();
+
+    must_pass(Workload::TopicChanges, &seeds, &[]);
+}
+
 /// Runs a campaign, which must uphold every property and reach every coverage mark of its workload.
 ///
 /// All `seeds` run. While a mark is missing, the `hints` follow, and then the other seeds in ascending order. A hint is
