@@ -2,6 +2,7 @@
 //! the fixtures and lists their contents.
 
 mod level_16;
+mod level_17;
 mod sarama_batches;
 
 use crate::common::{Broker, cli_command, eventually_contains};

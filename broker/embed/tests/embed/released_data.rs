@@ -57,7 +57,16 @@ fn unpack(release: &str) -> TempDir {
 
 #[tokio::test]
 async fn a_machine_of_feature_level_16_keeps_its_state() {
-    let fixture = unpack("afb9fc2e");
+    keeps_its_state("afb9fc2e").await;
+}
+
+#[tokio::test]
+async fn a_machine_of_feature_level_17_keeps_its_state() {
+    keeps_its_state("e586279a").await;
+}
+
+async fn keeps_its_state(release: &str) {
+    let fixture = unpack(release);
 
     // The fixture has a snapshot and later commands. The second start also replays a command of this version.
     for expected in [5050_i64, 5051] {

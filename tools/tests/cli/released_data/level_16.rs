@@ -16,7 +16,7 @@ pub const RELEASE: &str = "afb9fc2e";
 const BACKUP: &str = "1-3";
 
 /// Returns the offset, key and value of each record in partition 0.
-fn read(broker: &Broker, topic: &str) -> String {
+pub(super) fn read(broker: &Broker, topic: &str) -> String {
     let format = "%o %k %s\\n";
     broker.text(
         &["consume", topic, "-p", "0", "--until-end", "-f", format],
@@ -25,7 +25,7 @@ fn read(broker: &Broker, topic: &str) -> String {
 }
 
 /// Returns the output of [`read`] for the fixture's first `count` records.
-fn records(count: u32) -> String {
+pub(super) fn records(count: u32) -> String {
     let record = |offset: u32| format!("{offset} k{} v{offset}\n", offset % 10);
     (0..count).map(record).collect()
 }
@@ -34,7 +34,7 @@ fn redis(broker: &Broker, command: &str) -> String {
     exchange(&broker.data().join("data"), format!("{command}\r\n"))
 }
 
-fn config(broker: &Broker, topic: &str, name: &str) -> Value {
+pub(super) fn config(broker: &Broker, topic: &str, name: &str) -> Value {
     let description = broker.json(&["topic", "describe", topic], b"");
     let configs = description["configs"].as_array().unwrap();
     configs
@@ -44,7 +44,7 @@ fn config(broker: &Broker, topic: &str, name: &str) -> Value {
         .clone()
 }
 
-fn has_tiered_topic(broker: &Broker) {
+pub(super) fn has_tiered_topic(broker: &Broker) {
     assert_eq!(read(broker, "tiered"), records(120));
 
     eventually("the local start offset", || {
@@ -54,7 +54,7 @@ fn has_tiered_topic(broker: &Broker) {
     broker.ok(&["bucket", "verify"], b"");
 }
 
-fn has_link(broker: &Broker) {
+pub(super) fn has_link(broker: &Broker) {
     let link = broker.json(&["link", "describe", "upstream"], b"");
     assert_eq!(link["state"], "paused");
     assert_eq!(link["topics"][0]["topic"], "linked");
@@ -63,7 +63,7 @@ fn has_link(broker: &Broker) {
     broker.failure(&["produce", "linked"], b"local\n", "internal_topic");
 }
 
-fn has_stream(broker: &Broker) {
+pub(super) fn has_stream(broker: &Broker) {
     assert_eq!(
         redis(broker, "XRANGE stream - +"),
         "*3 *2 $3 1-1 *2 $5 field $2 v1 *2 $3 2-1 *2 $5 field $2 v2 *2 $3 3-1 *2 $5 field $2 v3"
@@ -183,7 +183,7 @@ fn a_backup_of_feature_level_16_restores_a_cluster() {
 }
 
 #[test]
-fn an_option_becomes_a_fallback_only_after_the_upgrade_is_finalized() {
+fn an_option_becomes_a_default_only_after_the_upgrade_is_finalized() {
     let broker = start_on(RELEASE, &["--default-retention-ms=-1"]);
 
     for (new_topic, is_finalized) in [("before", false), ("after", true)] {
