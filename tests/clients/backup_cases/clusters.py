@@ -77,7 +77,7 @@ def other_sizes() -> None:
         source.ok("topic create linked")
         source.produce("linked", "early")
 
-        with BucketSite(3).with_flags({"acls": "log"}) as old:
+        with BucketSite(3).with_flags({"acls": "log", "audit": "false"}) as old:
             fill(old)
             Link(source, old).wait_for_copy("linked")
             expected = {line: old.ok(line) for line in UNCHANGED}

@@ -483,7 +483,11 @@ async fn no_permission_lets_a_client_call_peer_methods() {
         "--peer-tls=optional --grpc=optional+sasl://#",
     ] {
         let secured = SecuredBroker::start(flags).await;
-        secured.grant(Allow, "*", "all cluster").await;
+        // With ACLs off, every client has all permissions.
+        if !flags.contains("--acls=off") {
+            secured.grant(Allow, "*", "all cluster").await;
+        }
+
         for path in methods(include_str!("../../../../../../proto/proto/peer.proto")) {
             for user in [None, Some("ann"), Some("root")] {
                 assert_eq!(

@@ -161,7 +161,7 @@ async fn certificates_are_reloaded_without_closing_connections() {
         ((before - secured.metric(expiry).await) / 86_400.0).round(),
         362.0
     );
-    expect![[r#"["a certificate in DIR/node-1.pem expires within 3 days: replace the file; the broker reloads it without a restart"]"#]].assert_eq(&warnings().await);
+    expect![[r#"["a certificate in DIR/node-1.pem expires within 3 days: replace the file; the broker reloads it without a restart","new connections between brokers will fail, because the CAs in DIR/ca.pem do not accept this broker's certificate DIR/node-1.pem (invalid peer certificate: UnknownIssuer). Replace the certificate, or add its CA to --tls-ca on every broker"]"#]].assert_eq(&warnings().await);
     assert!(
         !secured
             .http("", "GET /health/ready", "")
