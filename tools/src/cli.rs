@@ -51,12 +51,12 @@ pub enum Command {
         raftline topic describe orders"
     )]
     Topic(topic::TopicCommand),
-    /// Create and update topics, ACLs, quotas and schemas from files.
+    /// Create and update topics, group configs, ACLs, quotas and schemas from files.
     #[command(after_help = "Examples:\n  \
         raftline apply -f topics.yaml --dry-run\n  \
         raftline apply -f topics/ -f acls.toml --remove-acls")]
     Apply(apply::ApplyArgs),
-    /// Print the topics, ACLs, quotas and schemas as a file for `raftline apply`.
+    /// Print the topics, group configs, ACLs, quotas and schemas as a file for `raftline apply`.
     #[command(after_help = "Examples:\n  \
         raftline export > cluster.yaml\n  \
         raftline export --only topics,acls --format toml")]

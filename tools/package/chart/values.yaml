@@ -116,7 +116,7 @@ monitoring:
 
 # Runs `raftline apply` after each installation, upgrade and rollback. See docs/apply.md.
 apply:
-  # A ConfigMap with files of topics, ACLs, quotas and schemas.
+  # A ConfigMap with files of topics, group configs, ACLs, quotas and schemas.
   configMapName: ""
   # Removes the ACLs that the files do not list, for the principals that they name.
   removeAcls: false
