@@ -51,6 +51,12 @@ pub const PRODUCER_MEMORY_MIN: Duration = Duration::from_mins(15);
 /// producers then take at most about a quarter of the memory.
 pub const MEMORY_BYTES_PER_PRODUCER: u64 = 4 << 10;
 
+/// How long a partition refuses the later batches of a new producer whose first batch it has refused.
+pub const REFUSED_PRODUCER_TIME: Duration = Duration::from_secs(5);
+
+/// The most refused producers that a partition remembers. Their later batches normally follow within milliseconds.
+pub const REFUSED_PRODUCERS_MAX: usize = 256;
+
 /// How often a shard that leads too many idempotent producers looks for idle ones.
 pub const PRODUCER_SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 

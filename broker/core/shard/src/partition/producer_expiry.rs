@@ -16,11 +16,15 @@ use super::marks::{Mark, Marks};
 use super::produce::{is_marker, not_proposed};
 use crate::group::context::Context;
 use crate::group::tail::Tail;
-use crate::limits::{MANY_PRODUCERS_LEVEL, PRODUCER_MEMORY_MIN, PRODUCERS_KEPT, PRODUCERS_MAX};
+use crate::limits::{
+    MANY_PRODUCERS_LEVEL, PRODUCER_MEMORY_MIN, PRODUCERS_KEPT, PRODUCERS_MAX,
+    REFUSED_PRODUCER_TIME, REFUSED_PRODUCERS_MAX,
+};
 use crate::types::{ProduceError, ProduceRequest};
+use alloc::collections::VecDeque;
 use core::time::Duration;
 use raftline_proto::command::Command;
-use raftline_proto::entry::EntryBody;
+use raftline_proto::entry::{EntryBody, ProducerBatch};
 use raftline_proto::ids::Index;
 use raftline_proto::time::Monotonic;
 use raftline_raft::types::ProposeError;
@@ -34,6 +38,8 @@ pub(crate) struct ProducerExpiry {
     minutes: Marks,
     /// The last old entry and the scope of the latest search. Repeating that search would find no further producer.
     searched: Option<(Index, SweepScope)>,
+    /// The first batch of each recently refused producer, and the time of its refusal, oldest first.
+    refused: VecDeque<(ProducerBatch, Monotonic)>,
 }
 
 /// The idle producers that a sweep forgets.
@@ -48,6 +54,29 @@ impl ProducerExpiry {
     /// Repeats the search after an election, because the last sweep may have been truncated.
     pub fn check_soon(&mut self) {
         self.searched = None;
+    }
+
+    /// Returns whether an earlier batch of this producer was just refused, and forgets the refusal of this very batch.
+    ///
+    /// A new producer may start at any sequence. If its second batch in flight found space, the retry of its first one
+    /// would be out of order.
+    fn follows_refused(&mut self, stamp: ProducerBatch, now: Monotonic) -> bool {
+        self.refused
+            .retain(|(first, at)| *first != stamp && now < *at + REFUSED_PRODUCER_TIME);
+        if self.refused.is_empty() {
+            self.refused.shrink_to_fit();
+        }
+
+        self.refused
+            .iter()
+            .any(|(first, _)| (first.id, first.epoch) == (stamp.id, stamp.epoch))
+    }
+
+    fn note_refusal(&mut self, stamp: ProducerBatch, now: Monotonic) {
+        if self.refused.len() == REFUSED_PRODUCERS_MAX {
+            self.refused.pop_front();
+        }
+        self.refused.push_back((stamp, now));
     }
 
     /// Returns the last entry that is older than [`PRODUCER_MEMORY_MIN`].
@@ -90,14 +119,22 @@ impl Partition {
     ) -> Result<(), ProduceError> {
         let admission = context.admission();
         let count = self.producers.count_bound();
-        if count < PRODUCERS_KEPT && !admission.has_too_many_producers {
+        let is_crowded = count >= PRODUCERS_KEPT || admission.has_too_many_producers;
+        if !is_crowded && self.producer_expiry.refused.is_empty() {
             return Ok(());
         }
 
-        let stamp = request.batch.producer;
-        let is_new = stamp.is_some_and(|stamp| self.producers.head(stamp.id).is_none());
-        if !is_new || admission.feature_level < MANY_PRODUCERS_LEVEL {
+        let Some(stamp) = request.batch.producer else {
             return Ok(());
+        };
+        if self.producers.head(stamp.id).is_some() || admission.feature_level < MANY_PRODUCERS_LEVEL
+        {
+            return Ok(());
+        }
+
+        let now = context.now().monotonic;
+        if self.producer_expiry.follows_refused(stamp, now) {
+            return Err(ProduceError::TooManyProducers);
         }
 
         // A transaction that has started must be able to end.
@@ -114,6 +151,7 @@ impl Partition {
             .map_err(|error| not_proposed(error, context.term()))?;
 
         if is_full {
+            self.producer_expiry.note_refusal(stamp, now);
             return Err(ProduceError::TooManyProducers);
         }
 

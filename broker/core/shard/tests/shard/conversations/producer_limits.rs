@@ -152,9 +152,19 @@ fn a_full_partition_forgets_no_recent_producer_and_recovers() {
     assert_eq!(duplicates(&mut world, group, 0..10), 10);
 
     world.run_for(PRODUCER_MEMORY_MIN + Duration::from_secs(10));
-    world.until("a free place", |world| {
-        write(world, group, count..count + 1).remove(0).ok()
-    });
+    let first = world.produce_with(group, "r", (count, 0, 0));
+    assert_eq!(first, Err(ProduceError::TooManyProducers));
+    assert_eq!(known(&mut world, group), [0; 0]);
+
+    // The second batch would find space, but must not overtake the first.
+    let second = world.produce_with(group, "r", (count, 0, 1));
+    assert_eq!(second, Err(ProduceError::TooManyProducers));
+    for sequence in [0, 1] {
+        world
+            .produce_with(group, "r", (count, 0, sequence))
+            .expect("acknowledged");
+    }
+
     assert_eq!(known(&mut world, group), [count]);
     world.assert_no_alarms();
 }
