@@ -210,7 +210,9 @@ impl Replica {
     pub fn end_turn<P>(&mut self, feature_level: u32, turn: &mut Turn<'_, P>) {
         self.group.follow_recovery(turn);
         if let GroupKind::Partition(partition) = &self.kind {
-            self.group.request_verification(partition, turn);
+            let place = (partition.topic, partition.index);
+            self.group
+                .request_verification(place, &partition.settings, turn);
         }
 
         // The shard updates the metadata group's desired members only after this call. Without this check:

@@ -8,11 +8,11 @@
 //! report a machine that cannot do so, but too late: a short log is copied within milliseconds.
 
 use super::{Group, Turn};
-use crate::partition::Partition;
+use crate::topic_configs::Settings;
 use crate::types::{CopyCheck, CopyCheckKind, Effect};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
-use raftline_proto::ids::{NodeId, Term};
+use raftline_proto::ids::{NodeId, PartitionIndex, Term, TopicId};
 use raftline_proto::metadata::PartitionRecord;
 
 /// A pending check of replicas, which delays the current reassignment.
@@ -64,13 +64,17 @@ impl PendingCopyCheck {
 
 impl Group {
     /// Asks for the pending check, once per term, if this replica leads.
-    pub fn request_verification<P>(&mut self, partition: &Partition, turn: &mut Turn<'_, P>) {
+    pub fn request_verification<P>(
+        &mut self,
+        (topic, index): (TopicId, PartitionIndex),
+        settings: &Settings,
+        turn: &mut Turn<'_, P>,
+    ) {
         if self.copy_check.is_none() {
             return;
         }
 
         // A read-only log may yield no correct state until a link has copied more.
-        let settings = &partition.settings;
         let has_state = (settings.is_machine_log || settings.is_table)
             && !settings.is_read_only
             && settings.link.is_none();
@@ -91,8 +95,8 @@ impl Group {
             let check = CopyCheck {
                 group: self.id,
                 kind,
-                topic: partition.topic,
-                index: partition.index,
+                topic,
+                index,
                 assignment,
                 term,
                 nodes: pending.nodes.clone(),
