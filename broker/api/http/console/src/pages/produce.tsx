@@ -57,6 +57,14 @@ export function ProduceDialog({
   async function submit(values: Values) {
     const key = await encodePart(name, "key", values, original);
     const value = await encodePart(name, "value", values, original);
+
+    // Other clients hash keys differently, and a tombstone deletes nothing in another partition.
+    if (key != null && value == null && partitions > 1 && original?.key !== key && !values("partition")) {
+      throw new Error(
+        "A tombstone deletes its key in only one partition. Search for the key and enter its partition, or use raftline produce --tombstone.",
+      );
+    }
+
     const automatic = original?.key === key ? original.partition : partitionFor(key, partitions);
     const record: NewRecord = {
       partition: Number(values("partition") || automatic),
