@@ -81,3 +81,13 @@ fn an_original_that_finds_a_clones_backup_stops_its_clean_ups() {
     original.line("bucket clean");
     assert_eq!(original.values("events"), "first second third");
 }
+
+#[test]
+fn a_clone_spares_the_objects_that_no_backup_has_revealed_yet() {
+    let bucket = Bucket::new();
+    let (original, mut clone) = original_and_clone(&bucket);
+
+    clone.start_again(&["--bucket", bucket.url()]);
+    clone.line("bucket clean");
+    assert_eq!(original.values("events"), "first second third");
+}

@@ -3,7 +3,7 @@
 use super::Destination;
 use super::controller::{Controller, time_left};
 use super::host::Host;
-use super::limits::CLEANUP_RETRY_PAUSE;
+use super::limits::{CLEANUP_GRACE_INTERVALS, CLEANUP_RETRY_PAUSE};
 use super::survey::Agreement;
 use crate::OperationError;
 use raftline_proto::backup_api as api;
@@ -142,9 +142,13 @@ impl Controller {
         let id = host.next_id(&mut last_id, &catalog).await?;
         host.check_no_conflict().await?;
 
+        let settings = host.service.tiering.backup_settings();
         let expiry = Expiry {
             now: host.now().wall,
-            retention: host.service.tiering.backup_settings().retention,
+            retention: settings.retention,
+            grace: settings
+                .retention
+                .min(settings.interval * CLEANUP_GRACE_INTERVALS),
             is_clock_trusted: !host.service.view.is_clock_doubted(),
         };
         let cleanup = Arc::new(Cleanup::begin(host, bucket, catalog, id, &image, expiry).await?);

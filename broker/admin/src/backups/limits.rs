@@ -39,6 +39,9 @@ pub(super) const BACKUP_RETRY_PAUSE: Duration = Duration::from_secs(300);
 /// The longest pause after a failed clean-up.
 pub(super) const CLEANUP_RETRY_PAUSE: Duration = Duration::from_secs(3600);
 
+/// The backup intervals for which a clean-up keeps a new object, unless the retention is shorter.
+pub(super) const CLEANUP_GRACE_INTERVALS: u32 = 2;
+
 /// The pause before a new controller lists an unavailable bucket again.
 pub(super) const LISTING_RETRY_PAUSE: Duration = Duration::from_secs(5);
 

@@ -51,6 +51,9 @@ pub struct Cleanup {
 pub struct Expiry {
     pub now: Timestamp,
     pub retention: Duration,
+    /// The age below which a partition's unused objects are kept. They may belong to a clone of the cluster, which only
+    /// its next backup reveals.
+    pub grace: Duration,
     pub is_clock_trusted: bool,
 }
 
@@ -249,6 +252,12 @@ impl Cleanup {
 }
 
 impl Expiry {
+    /// Returns whether an object with this time, by the store's clock, is too new to be deleted.
+    fn is_recent(&self, modified_at: Timestamp) -> bool {
+        let age_ms = self.now.0.abs_diff(modified_at.0);
+        u128::from(age_ms) < self.grace.as_millis()
+    }
+
     fn has_passed(&self, since: Timestamp) -> bool {
         let age_ms = u128::try_from(self.now.0.saturating_sub(since.0));
         self.is_clock_trusted && age_ms.is_ok_and(|age_ms| age_ms >= self.retention.as_millis())

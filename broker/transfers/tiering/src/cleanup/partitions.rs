@@ -124,7 +124,9 @@ impl Cleanup {
         let cluster = self.catalog.cluster;
         let mut sizes = BTreeMap::new();
         for object in self.bucket.list(&folder.key_in(cluster)).await?.objects {
-            sizes.extend(parse_name(cluster, &object.name).map(|id| (id, object.bytes)));
+            if !self.expiry.is_recent(object.modified_at) {
+                sizes.extend(parse_name(cluster, &object.name).map(|id| (id, object.bytes)));
+            }
         }
         if sizes.is_empty() {
             return Ok(());

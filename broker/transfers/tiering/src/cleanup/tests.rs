@@ -48,6 +48,7 @@ impl Cluster {
             expiry: Expiry {
                 now: Timestamp(0),
                 retention: Duration::from_millis(retention_ms),
+                grace: Duration::ZERO,
                 is_clock_trusted: true,
             },
         }

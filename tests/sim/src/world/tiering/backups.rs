@@ -225,6 +225,7 @@ impl Controller {
         let expiry = Expiry {
             now: self.runtime.with(|world| world.true_time()).await,
             retention,
+            grace: Duration::ZERO,
             is_clock_trusted: true,
         };
 
