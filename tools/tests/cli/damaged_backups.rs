@@ -1,7 +1,7 @@
 //! Backups whose objects are missing or corrupt, or that are older than their topics' retention.
 
-use crate::common::Broker;
 use crate::common::bucket::{Bucket, TIERED, warning, words};
+use crate::common::{Broker, files_below};
 use raftline_client::{Client, ClientConfig, Record, TransactionConfig};
 use raftline_wait::eventually;
 use serde_json::{Value, json};
@@ -315,4 +315,35 @@ fn a_backup_that_is_older_than_the_retention_keeps_its_records() {
         .find(|config| config["name"] == "retention.ms");
     assert_eq!(retention.unwrap()["value"], "-1");
     assert_eq!(restored.values("brief"), "a");
+}
+
+#[test]
+fn a_salvaged_tiered_partition_gets_a_warning_about_its_records_in_the_bucket() {
+    let bucket = Bucket::new();
+    let options = format!("{TIERED} -c segment.bytes=4096");
+    let mut broker = backed_up(&bucket, &[("events", &options)], &[&"a".repeat(8192), "b"]);
+    broker.until_remote("events", 2);
+
+    // A large batch bypasses the journal, whose replay would repair the damage.
+    broker.line("topic alter events -c local.retention.ms=-2");
+    broker.append("events", &"victim".repeat(40_000));
+    broker.append("events", &"-".repeat(200 << 10));
+    broker.kill();
+
+    let directory = broker.data().join("data");
+    for file in files_below(&directory.join("groups")) {
+        let mut bytes = std::fs::read(&file).unwrap();
+        if let Some(position) = memchr::memmem::find(&bytes, b"victim") {
+            bytes[position] ^= 1;
+            std::fs::write(file, bytes).unwrap();
+        }
+    }
+
+    let line = format!("cluster restore --dry-run {}", directory.display());
+    let output = broker.run(&words(&line), b"");
+    let warning = String::from_utf8_lossy(&output.stderr);
+    assert!(
+        warning.contains("events/0 may lack its records in the bucket"),
+        "{output:?}"
+    );
 }

@@ -77,6 +77,8 @@ fn restore_copies(
         lines.push(TIERED_TOPICS_NOTE.to_owned());
     }
 
+    warn_of_salvaged_manifests(&restore);
+
     if restore.is_metadata_truncated {
         lines.push(
             "THE METADATA IS TRUNCATED because every copy is damaged. The latest changes to topics, configs, \
@@ -236,6 +238,34 @@ fn line(
         record.replicas.len(),
         damaged(passed_over)
     )
+}
+
+/// Names the tiered partitions whose damage may cover their list of objects, which is part of the log.
+fn warn_of_salvaged_manifests(restore: &Restore) {
+    for topic in restore.topics().iter() {
+        if !may_leave_disk(&topic.configs) {
+            continue;
+        }
+
+        for partition in &restore.partitions {
+            let source = partition.source.as_ref();
+            let is_at_risk =
+                source.is_some_and(|log| log.salvage.is_some() && log.offsets.start > Offset::ZERO);
+
+            if is_at_risk
+                && topic
+                    .partitions
+                    .iter()
+                    .any(|it| it.group == partition.record.group)
+            {
+                output::note(&format!(
+                    "warning: {} may lack its records in the bucket, because the damage may cover its list of \
+                     objects. To get them, restore with --from-bucket",
+                    partition.name
+                ));
+            }
+        }
+    }
 }
 
 fn salvage_remarks(salvage: &Salvage) -> String {
