@@ -102,6 +102,9 @@ pub(crate) const TABLE_ANSWER_WAIT_MAX: Duration = Duration::from_secs(60);
 /// The interval at which a leader checks whether its region must be split.
 pub(crate) const REGION_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
+/// The pause before a deletion of records is sent to a busy partition again.
+pub(crate) const DELETION_RETRY_PAUSE: Duration = Duration::from_millis(25);
+
 /// The pause before a split continues after a failed step.
 pub(crate) const SPLIT_PAUSE: Duration = Duration::from_millis(100);
 

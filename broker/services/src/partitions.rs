@@ -506,15 +506,31 @@ impl Partitions {
                 _ => Outcome::Failed,
             };
 
-            Ok(
-                match audit::recorded(change, self.shards.ask(event), outcome).await? {
-                    OutReply::Shard(Reply::RecordsDeleted(deleted)) => deleted,
-                    other => {
-                        unexpected(&other);
-                        Err(DeleteError::LeadershipLost { leader: None })
+            // A running backup keeps its records until they are uploaded, and Kafka's clients would not retry.
+            let deletion = async {
+                loop {
+                    let reply = self.shards.ask(event).await;
+                    let is_busy = matches!(
+                        reply,
+                        Ok(OutReply::Shard(Reply::RecordsDeleted(Err(
+                            DeleteError::Busy
+                        ))))
+                    );
+                    if !is_busy || self.clock.after(limits::DELETION_RETRY_PAUSE) >= deadline {
+                        return reply;
                     }
-                },
-            )
+
+                    tokio::time::sleep(limits::DELETION_RETRY_PAUSE).await;
+                }
+            };
+
+            Ok(match audit::recorded(change, deletion, outcome).await? {
+                OutReply::Shard(Reply::RecordsDeleted(deleted)) => deleted,
+                other => {
+                    unexpected(&other);
+                    Err(DeleteError::LeadershipLost { leader: None })
+                }
+            })
         })
     }
 

@@ -210,7 +210,11 @@ impl Controller {
         }
 
         // The time of the last attempt, and the part of the interval that had passed by then.
-        let age = age_of(last.map(|backup| backup.time), host.now().wall);
+        let age = match last {
+            // Most development brokers end before they need a backup.
+            None if self.destination.options.uploads_on_demand => Duration::ZERO,
+            last => age_of(last.map(|backup| backup.time), host.now().wall),
+        };
         let mut last_attempt = (host.now().monotonic, age);
         let mut failure = None;
 

@@ -23,6 +23,7 @@ use raftline_proto::ids::{Offset, Term};
 use raftline_proto::time::Timestamp;
 use raftline_services::partitions::{FoundOffset, TermEnd};
 use raftline_shard::image::TopicImage;
+use raftline_shard::topic_configs::tiers::is_tiered;
 use raftline_shard::types::{FetchError, OffsetQuery, Tiers};
 
 /// Handles ListOffsets.
@@ -195,7 +196,13 @@ async fn list_partition_offset(
                 .map_err(errors::overloaded)?
                 .map_err(|found| errors::fetch(&found))?;
 
-            let offset = tier_boundary(&tiers, wanted.timestamp);
+            // The uploads of a topic that is only backed up are no tier.
+            let has_tiers = topic.is_some_and(|topic| is_tiered(&topic.configs));
+            let offset = if has_tiers || wanted.timestamp == EARLIEST_LOCAL {
+                tier_boundary(&tiers, wanted.timestamp)
+            } else {
+                None
+            };
             let epoch = offset.map_or(-1, |_| metadata::leader(listener, record).epoch);
             return Ok(OffsetFound {
                 offset,

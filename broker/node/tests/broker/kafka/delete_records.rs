@@ -39,14 +39,19 @@ pub async fn delete(
 
 /// Returns the earliest offset of partition 0 of topic `t`.
 async fn earliest(connection: &mut Connection) -> i64 {
-    let partition = ListOffsetsPartition::default().with_timestamp(-2);
+    offset_at(connection, -2).await
+}
+
+/// Returns the offset of partition 0 of topic `t` for a timestamp, which may be a special value.
+async fn offset_at(connection: &mut Connection, timestamp: i64) -> i64 {
+    let partition = ListOffsetsPartition::default().with_timestamp(timestamp);
     let topic = ListOffsetsTopic::default()
         .with_name(name("t"))
         .with_partitions(vec![partition]);
     let request = ListOffsetsRequest::default()
         .with_replica_id(BrokerId(-1))
         .with_topics(vec![topic]);
-    connection.ask(5, &request).await.topics[0].partitions[0].offset
+    connection.ask(9, &request).await.topics[0].partitions[0].offset
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -142,6 +147,24 @@ async fn invalid_deletions_are_rejected() {
     let refused = delete(&mut connection, 2, "__consumer_offsets", &[(0, -1)]).await;
     assert_eq!(refused, [(17, -1)]);
     assert_eq!(earliest(&mut connection).await, 0, "nothing was deleted");
+
+    lone.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn running_backups_neither_fail_a_deletion_nor_show_as_a_tier() {
+    let mut lone = SingleBroker::with_flags(&["--backup-interval-ms", "1"]).await;
+    create(&mut lone.broker.client, "t", 1, &[]).await;
+    let mut connection = lone.connect().await;
+
+    for end in 1..=100 {
+        connection.produce(9, "t", 0, batch(0, &["a"])).await;
+
+        // The last record stays, so that each backup has one to hold.
+        let deleted = delete(&mut connection, 2, "t", &[(0, end - 1)]).await;
+        assert_eq!(deleted, [(0, end - 1)]);
+        assert_eq!(offset_at(&mut connection, -5).await, -1);
+    }
 
     lone.stop().await;
 }
