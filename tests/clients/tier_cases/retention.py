@@ -89,7 +89,7 @@ def disabled_tiering() -> None:
         same(list_offset(site, TOPIC, -5), COUNT - 1)
 
         start = list_offset(site, TOPIC, -4)
-        site.alter(remote_storage_enable="false", remote_log_delete_on_disable="true")
+        site.alter(remote_storage_enable="false", remote_log_delete_on_disable="true", raftline_backup="false")
         eventually(lambda: site.ok("bucket clean") and record_objects(proxy.store), [])
         site.restart_all()
         same(site.begin(TOPIC), start)

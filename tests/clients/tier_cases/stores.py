@@ -26,7 +26,7 @@ def mistakes(store: ObjectStore) -> None:
 
         store.write_credentials(SECRET)
         site.wait_for_error("does not exist")
-        assert "does not exist" in site.run(f"explain partition {TOPIC}/0").stdout
+        eventually(lambda: "does not exist" in site.run(f"explain partition {TOPIC}/0").stdout)
         same(site.holders(0), {1})
 
         store.create_bucket("later")

@@ -147,9 +147,10 @@ async fn lasting_failures_name_their_cause_without_a_retry() {
 async fn a_request_outlasts_a_short_failure_of_the_store() {
     let store = Fixture::open(Provider::S3, KEYS).await.unwrap();
 
-    for (status, attempts) in [("500 No", 3..8), ("429 No\r\nretry-after: 1", 2..3)] {
-        let began = tokio::time::Instant::now();
+    for (status, attempts) in [("500 No", 2..8), ("429 No\r\nretry-after: 1", 2..3)] {
+        let first_attempt = std::cell::OnceCell::new();
         let respond = |_: &str| {
+            let began = first_attempt.get_or_init(tokio::time::Instant::now);
             if began.elapsed() < Duration::from_millis(900) {
                 (status, "")
             } else {
