@@ -100,7 +100,7 @@ fn internal_topics_gain_replicas_when_the_third_broker_joins() {
     let mut first = Broker::start();
     let mut workload = Workload::start(vec![first.address.clone()]);
     let all = held(&first)[0];
-    let internal = u64::from(GROUP_PARTITIONS + TRANSACTION_PARTITIONS + SHARE_PARTITIONS);
+    assert!(all > u64::from(GROUP_PARTITIONS + TRANSACTION_PARTITIONS + SHARE_PARTITIONS));
 
     let second = Broker::join(&first, 2);
     assert_eq!(
@@ -110,11 +110,9 @@ fn internal_topics_gain_replicas_when_the_third_broker_joins() {
     );
 
     let _third = Broker::join(&first, 3);
-    eventually("three replicas of each internal partition", || {
+    eventually("three replicas of each partition", || {
         let counts = held(&first);
-        (counts == [all, internal, internal])
-            .then_some(())
-            .ok_or(counts)
+        (counts == [all; 3]).then_some(()).ok_or(counts)
     });
 
     // An operator's choice stays, also under a new controller.
@@ -129,7 +127,7 @@ fn internal_topics_gain_replicas_when_the_third_broker_joins() {
         b"",
     );
     first.kill_and_restart();
-    let expected = all + 2 * internal - u64::from(TRANSACTION_PARTITIONS);
+    let expected = 3 * all - u64::from(TRANSACTION_PARTITIONS);
     assert_eq!(held(&second).iter().sum::<u64>(), expected);
 
     workload.run_round();

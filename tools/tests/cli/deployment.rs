@@ -123,7 +123,7 @@ fn a_cluster_grows_shrinks_and_grows_again_on_the_old_directories() {
         json!({ "removed": [], "filled": [] })
     );
 
-    cluster.json("topic create t --partitions 6");
+    cluster.json("topic create t --partitions 6 --replication 1");
     cluster.json("produce t --template x --count 60");
     cluster.assert_fails("cluster scale 3 --timeout 2", "broker_down");
 

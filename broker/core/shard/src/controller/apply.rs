@@ -162,6 +162,7 @@ pub fn apply(image: &mut MetadataImage, record: &MetadataRecord) -> Result<(), A
                 configs: configs.clone(),
                 inherited: BTreeSet::new(),
                 fallbacks: BTreeMap::new(),
+                has_default_replication: false,
                 ..TopicImage::clone(topic)
             };
             insert_with_defaults(image, configured);

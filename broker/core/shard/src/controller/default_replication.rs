@@ -3,7 +3,7 @@
 
 use super::internal_topics::InternalTopic;
 use super::placement::Fitness;
-use super::reassignment;
+use super::reassignment::{self, find_partition};
 use super::situation::Situation;
 use crate::image::{MetadataImage, TopicImage};
 use crate::topic_configs::defaults::DEFAULT_REPLICATION;
@@ -39,6 +39,25 @@ pub(super) fn next_addition(
 pub(super) fn is_unfinished(situation: Situation<'_>, configured: u32) -> bool {
     target(situation, configured)
         .is_some_and(|count| short_partitions(situation.image, count).next().is_some())
+}
+
+/// Returns the record that stops a topic's growth, if a reassignment to `wanted` chooses another replication factor.
+pub(super) fn end(
+    topic: &TopicImage,
+    index: PartitionIndex,
+    wanted: &[NodeId],
+) -> Option<MetadataRecord> {
+    let partition = find_partition(topic, index).ok()?;
+    let is_choice = !wanted.is_empty() && wanted.len() != partition.wanted().count();
+
+    (is_choice && topic.has_default_replication).then(|| {
+        let mut configs = topic.stored_configs();
+        configs.remove(DEFAULT_REPLICATION);
+        MetadataRecord::TopicConfigured {
+            id: topic.id,
+            configs,
+        }
+    })
 }
 
 /// Returns whether a partition can need replicas because of this record.

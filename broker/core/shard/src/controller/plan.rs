@@ -10,9 +10,9 @@ pub use super::situation::{Plan, Situation};
 use super::situation::{at_most, find_topic};
 use super::topic_names::check_topic_name;
 use super::{
-    access, backups, balancer, brokers, feature_levels, group_configs, internal_topics,
-    leader_balance, links, reassignment, rebuilds, recovery, schemas, splits, topic_changes,
-    topic_defaults,
+    access, backups, balancer, brokers, default_replication, feature_levels, group_configs,
+    internal_topics, leader_balance, links, reassignment, rebuilds, recovery, schemas, splits,
+    topic_changes, topic_defaults,
 };
 use crate::image::{MetadataImage, TopicImage};
 use crate::limits::{CLUSTER_PARTITIONS_MAX, DEFAULT_REPLICATION_LEVEL, PRODUCER_IDS_BLOCK};
@@ -131,11 +131,14 @@ pub fn plan(situation: Situation<'_>, command: &ControllerCommand) -> Plan {
             let (mut records, reply) =
                 reassignment::place(situation, name, *index, replicas, *witness)?;
 
+            let topic = find_topic(image, name)?;
+            records.extend(default_replication::end(topic, *index, replicas));
+
             // Cancelling a reassignment does not choose a preferred leader, so it pins nothing.
             let chosen = (!replicas.is_empty()).then_some(*index);
             records.extend(leader_balance::pin(
                 image,
-                find_topic(image, name)?.id,
+                topic.id,
                 chosen.into_iter(),
                 *pinning,
             ));

@@ -73,7 +73,7 @@ pub(super) fn plan(
         }
     }
 
-    let mut configs = topic.configs.clone();
+    let mut configs = topic.stored_configs();
     map.store(&mut configs);
     records.push(MetadataRecord::TopicConfigured { id, configs });
     Ok((records, ControllerReply::Done))
