@@ -184,7 +184,7 @@ fn replacing_the_brokers_that_are_gone_completes_a_deletion() {
     assert_pending(&mut cluster, "topic delete orders");
 
     through(&mut cluster, &VOTERS, |cluster| {
-        run(cluster, "cluster replace 4");
+        run(cluster, "cluster replace 4 --no-wait");
         let created = run(cluster, "topic create orders -r 1");
         assert_eq!(created["created"], json!(true));
     });

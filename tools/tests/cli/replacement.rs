@@ -107,7 +107,13 @@ fn a_disk_with_an_only_copy_is_replaced_once_the_loss_is_accepted() {
         "it asks in vain: {refused}"
     );
 
-    three.until_ok(&["topic", "delete", "double"]);
+    // The replacement below completes this deletion.
+    let deletion = three.text(&["topic", "delete", "double"]);
+    assert!(
+        deletion.contains("is pending, because broker 3 has not"),
+        "{deletion}"
+    );
+
     until_wording("drain of a lost only copy", || {
         let refused = three.until_fails(&["cluster", "drain", "3"], "", "broker_down", "single/");
         without_numbers(&refused)
@@ -129,6 +135,7 @@ fn a_disk_with_an_only_copy_is_replaced_once_the_loss_is_accepted() {
     let given_up = three.typing(&accept, "accept data loss");
     assert_wording("replace --accept-loss", &without_numbers(&given_up));
 
+    three.until_ok(&["topic", "create", "double", "--replication", "2"]);
     three.start_one(3, &[]);
 
     // While t/0 elects a leader, `--all` selects it too, and then reports an incomplete recovery.

@@ -20,9 +20,11 @@ fn healthy() -> ClusterSnapshot {
     let topic = TopicInfo::default()
         .name("t".into())
         .partitions((0..3).map(partition).collect());
+    let broker = |node: u32| BrokerInfo::default().node(node).alive(true);
     let metadata = ClusterMetadata::default()
         .cluster_id("1".into())
         .coordinator_node(Some(1))
+        .brokers((1..=3).map(broker).collect())
         .topics(vec![topic]);
 
     let status = |node: u32| {
