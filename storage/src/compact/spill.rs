@@ -181,7 +181,7 @@ mod tests {
         files.disk.create_dir_all(&files.dir).unwrap();
 
         let hash_of = |ordinal: u64| KeyHash(ordinal.wrapping_mul(0x9e37_79b9_7f4a_7c15), !ordinal);
-        let mut spill = Spill::create(&files, 64 << 10).unwrap();
+        let mut spill = Spill::create(&files, 64 << 10, SpaceFloor::new(0, 0)).unwrap();
         for ordinal in 0..10_000 {
             spill.push(hash_of(ordinal), ordinal).unwrap();
         }

@@ -123,11 +123,14 @@ fn backups_clean_ups_and_verifications_outlast_two_seconds_of_throttling() {
     );
     let store = Arc::new(Mutex::new(Store::default()));
     let shared = Arc::clone(&store);
-    std::thread::spawn(move || {
-        for socket in listener.incoming().flatten() {
-            drop(serve(&socket, &shared));
-        }
-    });
+    std::thread::Builder::new()
+        .name("mock-server".into())
+        .spawn(move || {
+            for socket in listener.incoming().flatten() {
+                drop(serve(&socket, &shared));
+            }
+        })
+        .unwrap();
 
     let mut broker = Broker::unstarted();
     let keys = broker.data().join("keys");

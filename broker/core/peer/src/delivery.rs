@@ -186,7 +186,7 @@ impl<'a> Delivery<'a> {
                 service.heartbeat.send(HeartbeatEvent::Sign {
                     from,
                     boot,
-                    sign,
+                    sign: Box::new(sign),
                     at,
                 });
             }

@@ -41,9 +41,9 @@ pub struct ShardConfig {
     pub snapshot_after: usize,
     /// Whether a cluster that this broker founds starts with the balancer's automatic mode on.
     pub balances_new_cluster: bool,
-    /// Whether writes and linearizable reads are rejected until [`Shard::confirm_metadata`](crate::Shard::confirm_metadata) is called.
-    /// Otherwise, replicas that were down while their topic was deleted can elect a leader and acknowledge records,
-    /// which are deleted when the controller returns.
+    /// Whether writes and linearizable reads are rejected until
+    /// [`Shard::confirm_metadata`](crate::Shard::confirm_metadata) is called. Otherwise, replicas that were down while
+    /// their topic was deleted can elect a leader and acknowledge records, which are deleted when the controller returns.
     pub confirms_metadata: bool,
     pub defaults: TopicDefaults,
     /// This broker's `--default-*` options for topic configs.

@@ -20,7 +20,7 @@ use crate::trace::{Place, mix};
 #[derive(Clone, Debug)]
 pub enum HeartbeatInput {
     /// A heartbeat arrived.
-    Heartbeat(NodeId, BootId, HeartbeatPayload),
+    Heartbeat(NodeId, BootId, Box<HeartbeatPayload>),
     /// A connection was established.
     Connected(NodeId),
     /// A connection broke.
@@ -81,7 +81,7 @@ impl World {
                 if !is_of_lost_disk {
                     *heard = sign.recorded.max(*heard);
                 }
-                pulse.heard(from, boot, sign, clocks, &mut beats);
+                pulse.heard(from, boot, *sign, clocks, &mut beats);
             }
             HeartbeatInput::Connected(peer) => pulse.connected(peer, clock, &mut beats),
             HeartbeatInput::Disconnected(peer) => pulse.disconnected(peer, clock),

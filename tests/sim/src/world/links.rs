@@ -157,7 +157,7 @@ impl World {
             // These messages belong to broker code outside the shard, which is not simulated.
             PeerBody::Leads(_) | PeerBody::Closed { .. } | PeerBody::Applied(_) => {}
             PeerBody::Alive(sign) => {
-                self.notify_monitor(to, HeartbeatInput::Heartbeat(from, boot, sign))
+                self.notify_monitor(to, HeartbeatInput::Heartbeat(from, boot, Box::new(sign)))
             }
             PeerBody::Side { message, entries } => {
                 self.trace(Place::at(to, group), "arrive", u64::from(from.0), || {

@@ -47,10 +47,10 @@ impl Desired {
         let mut values = config_nodes(setting("config"))?;
         let mut inherited = BTreeSet::new();
         for (config_name, node) in config_nodes(setting("inherited"))? {
-            if !values.contains_key(&config_name) {
-                inherited.insert(config_name.clone());
-                values.insert(config_name, node);
-            }
+            values.entry(config_name).or_insert_with_key(|name| {
+                inherited.insert(name.clone());
+                node
+            });
         }
 
         let mut configs = BTreeMap::new();

@@ -169,20 +169,23 @@ fn source_with(keyspace: &str) -> String {
     let address = listener.local_addr().unwrap().to_string();
     let info = format!("redis_version:7.4.0\r\n# Keyspace\r\ndb0:{keyspace}\r\n");
 
-    std::thread::spawn(move || {
-        for socket in listener.incoming() {
-            let mut socket = &socket.unwrap();
-            for line in BufReader::new(socket).lines().map_while(Result::ok) {
-                let reply = match line.as_str() {
-                    "INFO" => format!("${}\r\n{info}\r\n", info.len()),
-                    "SELECT" => "+OK\r\n".to_owned(),
-                    "SCAN" => "*2\r\n$1\r\n0\r\n*0\r\n".to_owned(),
-                    _ => continue,
-                };
-                socket.write_all(reply.as_bytes()).unwrap();
+    std::thread::Builder::new()
+        .name("mock-server".into())
+        .spawn(move || {
+            for socket in listener.incoming() {
+                let mut socket = &socket.unwrap();
+                for line in BufReader::new(socket).lines().map_while(Result::ok) {
+                    let reply = match line.as_str() {
+                        "INFO" => format!("${}\r\n{info}\r\n", info.len()),
+                        "SELECT" => "+OK\r\n".to_owned(),
+                        "SCAN" => "*2\r\n$1\r\n0\r\n*0\r\n".to_owned(),
+                        _ => continue,
+                    };
+                    socket.write_all(reply.as_bytes()).unwrap();
+                }
             }
-        }
-    });
+        })
+        .unwrap();
     address
 }
 

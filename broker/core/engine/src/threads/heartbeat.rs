@@ -34,7 +34,7 @@ pub enum HeartbeatEvent {
     Sign {
         from: NodeId,
         boot: BootId,
-        sign: HeartbeatPayload,
+        sign: Box<HeartbeatPayload>,
         at: Now,
     },
     /// A new peer has joined the cluster.
@@ -265,7 +265,7 @@ impl<S: PeerSender> HeartbeatThread<S> {
                     sign,
                     at,
                 }) => {
-                    self.heartbeat.heard(from, boot, sign, at, &mut beats);
+                    self.heartbeat.heard(from, boot, *sign, at, &mut beats);
                 }
                 Ok(HeartbeatEvent::Joined { peer }) => self.heartbeat.add_peers([peer]),
                 Ok(HeartbeatEvent::Connected { peer, at }) => {

@@ -62,9 +62,10 @@ impl Controller {
             }
             // A repeated deletion succeeds together with the first. Any other command is retried then.
             Err(ControllerError::ChangePending { topic, .. }) => {
-                let outcome = match command {
-                    ControllerCommand::DeleteTopic { .. } => Ok(ControllerReply::Done),
-                    _ => Err(ControllerError::Busy),
+                let outcome = if matches!(command, ControllerCommand::DeleteTopic { .. }) {
+                    Ok(ControllerReply::Done)
+                } else {
+                    Err(ControllerError::Busy)
                 };
                 self.await_change(request, &topic, deadline, outcome, context.effects());
             }

@@ -335,8 +335,9 @@ impl Coordinator<'_> {
                     )));
                     self.write(&id, aborted);
                 }
-
-                _ => self.complete(&id),
+                TransactionState::Empty
+                | TransactionState::Prepare(_)
+                | TransactionState::Complete(_) => self.complete(&id),
             }
         }
 
