@@ -51,6 +51,10 @@ def new_replica_and_witness() -> None:
         site.wait_for_trim()
         eventually(lambda: site.holders(COUNT - LOCAL_COUNT_MAX), set())
 
+        # Each `bucket status` so far has made some broker read the marker.
+        reads = 'raftline_bucket_requests_total{operation="get"'
+        marker_reads = site.metric(reads, witness)
+
         # No disk has the older records, and the move needs no bucket.
         with proxy.faulty("fail"):
             site.ok(f"partition move {TOPIC}/0 --replicas {added},{first} --witness {witness}")
@@ -58,7 +62,7 @@ def new_replica_and_witness() -> None:
             same(site.holders(COUNT - LOCAL_COUNT_MAX), set())
         site.lead_from(added)
         site.check(range(COUNT))
-        same(site.metric('raftline_bucket_requests_total{operation="get"', witness), 0)
+        same(site.metric(reads, witness), marker_reads)
 
         # The witness commits the uploads, and the stopped replica falls behind the local start.
         site.kill(first)

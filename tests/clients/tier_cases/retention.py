@@ -51,7 +51,7 @@ def emptied_manifest() -> None:
 
 def future_timestamps() -> None:
     with proxied_site(3) as (site, _):
-        site.create_tiered(local_retention_bytes=-2, local_retention_ms=1000)
+        site.create_tiered(local_retention_bytes=-2, local_retention_ms=1000, message_timestamp_after_max_ms=2**63 - 1)
         site.write(range(COUNT), base_time=now_ms() + 365 * 86_400_000)
         site.wait_for_trim(0)
         eventually(lambda: site.holders(COUNT - LOCAL_COUNT_MAX), set())
