@@ -150,7 +150,6 @@ fn results_of_commands() {
         "topic create t -p 1",
         "partition move t/0 --replicas 1",
         "partition transfer t/0 --to 1",
-        "topic delete t",
         "cluster cancel 1",
         "cluster cordon 1",
         "cluster uncordon 1",
@@ -163,6 +162,8 @@ fn results_of_commands() {
         "table create r --redis --if-not-exists",
         "table put r a 1",
         "table delete r --all",
+        // After a deletion, the revisions of new tables depend on the time.
+        "topic delete t",
     ] {
         let args: Vec<_> = line.split(' ').collect();
         assert_wording(line, &broker.text(&args, b""));
