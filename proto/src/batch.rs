@@ -71,7 +71,7 @@ pub use scan::{Scanned, scan};
 #[cfg(feature = "std")]
 pub use times::RecordTimes;
 #[cfg(feature = "std")]
-pub use validate::{check_crc, validate};
+pub use validate::{check_crc, validate, validate_and_find_header};
 #[cfg(feature = "std")]
 pub use view::BatchView;
 

@@ -17,6 +17,7 @@ use raftline_proto::batch::corrections::with_create_time;
 use raftline_proto::batch::{self, BatchError, BatchHeader, Record, RecordError, RecordPart};
 use raftline_proto::entry::BatchInfo;
 use raftline_proto::time::Timestamp;
+use raftline_shard::controller::group_configs::DEFAULT_DUE_HEADER;
 use raftline_shard::image::TopicImage;
 use raftline_shard::topic_configs::{
     Cleanup, schema_validation, timestamp_type, valid_timestamp_range, validates_compressed,
@@ -92,7 +93,8 @@ impl BatchValidator {
             bytes.clone()
         };
 
-        let mut info = batch::validate(&bytes)?;
+        let (mut info, has_due_time) =
+            batch::validate_and_find_header(&bytes, Some(DEFAULT_DUE_HEADER.as_bytes()))?;
         let is_compressed = batch::is_compressed(&bytes);
         if is_compressed {
             budget.admit(&bytes)?;
@@ -106,11 +108,8 @@ impl BatchValidator {
             *last = Timestamp(last.get().saturating_add(jump.max(0)));
         }
 
-        let may_be_invalid = if is_compressed {
-            validates_compressed(&topic.configs)
-        } else {
-            LongestDelay::may_be_in(&bytes)
-        };
+        let may_be_invalid =
+            has_due_time || (is_compressed && validates_compressed(&topic.configs));
 
         // These futures are boxed to keep the future of the common case small.
         if rules.restrict(info.max_timestamp) || may_be_invalid {

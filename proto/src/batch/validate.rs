@@ -17,6 +17,17 @@ const CLIENT_ATTRIBUTES: u16 = 0x7 | super::TRANSACTIONAL;
 /// # Errors
 /// Returns the first problem found.
 pub fn validate(bytes: &[u8]) -> Result<BatchInfo, BatchError> {
+    validate_and_find_header(bytes, None).map(|(info, _)| info)
+}
+
+/// Works like [`validate`], and also returns whether an uncompressed record has a header with this name.
+///
+/// # Errors
+/// Returns the first problem found.
+pub fn validate_and_find_header(
+    bytes: &[u8],
+    name: Option<&[u8]>,
+) -> Result<(BatchInfo, bool), BatchError> {
     let header = check_crc(bytes)?;
     if header.base_offset.0 != 0 {
         return Err(BatchError::BaseOffset {
@@ -55,14 +66,17 @@ pub fn validate(bytes: &[u8]) -> Result<BatchInfo, BatchError> {
     }
 
     let mut info = header.info();
+    let mut has_header = false;
     if attributes.codec()? == Codec::None {
         info.max_timestamp = Timestamp(i64::MIN);
         for record in Records::new(&header, &bytes[HEADER_BYTES..]) {
-            info.max_timestamp = info.max_timestamp.max(record?.timestamp);
+            let mut record = record?;
+            info.max_timestamp = info.max_timestamp.max(record.timestamp);
+            has_header |= name.is_some_and(|name| record.headers.any(|it| it.name == name));
         }
     }
 
-    Ok(info)
+    Ok((info, has_header))
 }
 
 /// Checks that `bytes` are exactly one batch with a valid checksum. This is enough for reading a stored batch.

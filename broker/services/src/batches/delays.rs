@@ -27,11 +27,6 @@ impl LongestDelay {
         }
     }
 
-    /// Returns false if an uncompressed batch has no delayed record. This is faster than visiting its records.
-    pub fn may_be_in(batch: &[u8]) -> bool {
-        memchr::memmem::find(batch, DEFAULT_DUE_HEADER.as_bytes()).is_some()
-    }
-
     pub fn visit(&mut self, at: u32, record: &Record<'_>) {
         let Some(due) = due_time(record, DEFAULT_DUE_HEADER).filter(|due| *due > self.now) else {
             return;
