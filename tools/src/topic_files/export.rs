@@ -10,11 +10,12 @@ use crate::support::grouping::grouped;
 use crate::support::output::{OutputFormat, note, print};
 use crate::support::snapshot::ensure_formed;
 use clap::{Args, ValueEnum};
-use raftline_client::descriptions::{ConfigEntry, TopicInfo};
+use raftline_client::descriptions::{ClusterMetadata, ConfigEntry, TopicInfo};
 use raftline_client::{Admin, SchemaName};
 use raftline_proto::access::{EntityName, PatternType, Permission, QuotaEntity, ResourceType};
 use raftline_proto::ordering::CollectOrdered;
 use raftline_services::schemas::Mode;
+use raftline_shard::controller::default_replication::FAULT_TOLERANT_REPLICATION;
 use raftline_shard::controller::internal_topics::is_internal;
 use raftline_shard::topic_configs::ConfigKey;
 use raftline_shard::topic_configs::defaults::synonym_of;
@@ -61,7 +62,7 @@ pub async fn run(common: &GlobalOptions, args: ExportArgs) -> anyhow::Result<()>
         }
 
         sections.push(match section {
-            Section::Topics => ("topics", topics(&admin, &metadata.topics).await?),
+            Section::Topics => ("topics", topics(&admin, &metadata).await?),
             Section::Groups => ("groups", groups(&admin).await?),
             Section::Acls => ("acls", acls(&admin).await?),
             Section::Quotas => ("quotas", quotas(&admin).await?),
@@ -90,9 +91,9 @@ pub async fn run(common: &GlobalOptions, args: ExportArgs) -> anyhow::Result<()>
     Ok(print(&text)?)
 }
 
-async fn topics(admin: &Admin, listed: &[TopicInfo]) -> anyhow::Result<Vec<Entry>> {
+async fn topics(admin: &Admin, metadata: &ClusterMetadata) -> anyhow::Result<Vec<Entry>> {
     let mut entries = Vec::new();
-    for TopicInfo { name, .. } in listed {
+    for TopicInfo { name, .. } in &metadata.topics {
         if is_internal(name) {
             continue;
         }
@@ -114,8 +115,14 @@ async fn topics(admin: &Admin, listed: &[TopicInfo]) -> anyhow::Result<Vec<Entry
         let mut entry: Entry = vec![
             ("name", json!(name)),
             ("partitions", json!(topic.partitions)),
-            ("replicas", json!(topic.replicas)),
         ];
+
+        // A factor that only the size of a small cluster has set would leave the copy without fault tolerance.
+        let is_chosen = topic.replicas >= FAULT_TOLERANT_REPLICATION
+            || (topic.replicas as usize) < metadata.brokers.len();
+        if is_chosen {
+            entry.push(("replicas", json!(topic.replicas)));
+        }
         if !configs.is_empty() {
             entry.push(("config", Value::Object(configs)));
         }
@@ -136,8 +143,9 @@ fn own_configs(configs: &[ConfigEntry]) -> Map<String, Value> {
 /// Returns the values that a topic takes from its cluster's defaults, and that another cluster may not give it.
 fn inherited_configs(topic: &TopicState, values: &BTreeMap<String, String>) -> Map<String, Value> {
     let value = |name: &str| values.get(name).map_or("", String::as_str);
-    let has_local_limits = value("remote.storage.enable").eq_ignore_ascii_case("true")
-        && !value("cleanup.policy").contains("compact");
+    let is_compacted = value("cleanup.policy").contains("compact");
+    let has_local_limits =
+        value("remote.storage.enable").eq_ignore_ascii_case("true") && !is_compacted;
 
     let mut inherited = Map::new();
     for config in topic.configs.iter().filter(|config| config.is_default) {
@@ -154,7 +162,10 @@ fn inherited_configs(topic: &TopicState, values: &BTreeMap<String, String>) -> M
 
         let built_in = key.default_for(values, topic.replicas as usize);
         let is_built_in = normal_value(name, &built_in) == normal_value(name, &config.value);
-        if !is_built_in || RETENTION_CONFIGS.contains(&name) {
+        if !is_built_in
+            || RECORD_CONFIGS.contains(&name)
+            || (is_compacted && COMPACTION_CONFIGS.contains(&name))
+        {
             inherited.extend([config_field(config)]);
         }
     }
@@ -162,8 +173,25 @@ fn inherited_configs(topic: &TopicState, values: &BTreeMap<String, String>) -> M
     inherited
 }
 
-/// The configs whose built-in values are exported too, because another cluster's defaults could delete records.
-const RETENTION_CONFIGS: [&str; 3] = ["cleanup.policy", "retention.bytes", "retention.ms"];
+/// The configs whose built-in values are exported too, because another cluster's defaults could reject, change or
+/// delete records.
+const RECORD_CONFIGS: [&str; 8] = [
+    "cleanup.policy",
+    "max.decompressed.message.bytes",
+    "max.message.bytes",
+    "message.timestamp.after.max.ms",
+    "message.timestamp.before.max.ms",
+    "message.timestamp.type",
+    "retention.bytes",
+    "retention.ms",
+];
+
+/// The same for a compacted topic.
+const COMPACTION_CONFIGS: [&str; 3] = [
+    "delete.retention.ms",
+    "max.compaction.lag.ms",
+    "min.compaction.lag.ms",
+];
 
 fn config_field(config: &ConfigEntry) -> (String, Value) {
     let value = normal_value(&config.name, &config.value);

@@ -96,9 +96,14 @@ fn a_copy_keeps_the_values_that_its_original_inherits() {
 
     let file = run(&original, "export");
     assert!(apply(&original, &[], &file).is_empty());
+    assert!(!file.contains("replicas"), "{file}");
 
-    let copy = Broker::start_with(&["--default-retention-bytes=1GiB"]);
+    let copy = Broker::start_with(&[
+        "--default-retention-bytes=1GiB",
+        "--default-max-message-bytes=10000",
+    ]);
     apply(&copy, &[], &file);
+    copy.ok(&["produce", "ledger"], "x".repeat(20_000).as_bytes());
     assert_eq!(
         config(&copy, "ledger", "retention.ms"),
         json!(["-1", false])
@@ -226,20 +231,28 @@ fn flags_allow_the_deletion_of_records_and_acls() {
         topics:
           - name: "orders"
             partitions: 2
-            replicas: 1
             config:
               retention.ms: "86400000"
               segment.ms: "3600000"
             inherited:
               cleanup.policy: "delete"
+              max.decompressed.message.bytes: "2147483639"
+              max.message.bytes: "1048588"
+              message.timestamp.after.max.ms: "3600000"
+              message.timestamp.before.max.ms: "9223372036854775807"
+              message.timestamp.type: "CreateTime"
               retention.bytes: "-1"
           - name: "unnamed"
             partitions: 1
-            replicas: 1
             config:
               segment.ms: "3600000"
             inherited:
               cleanup.policy: "delete"
+              max.decompressed.message.bytes: "2147483639"
+              max.message.bytes: "1048588"
+              message.timestamp.after.max.ms: "3600000"
+              message.timestamp.before.max.ms: "9223372036854775807"
+              message.timestamp.type: "CreateTime"
               retention.bytes: "-1"
               retention.ms: "604800000"
         acls:
