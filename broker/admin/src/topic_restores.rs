@@ -23,6 +23,7 @@ use raftline_services::broker::Broker;
 use raftline_services::inquiry::Inquiry;
 use raftline_services::tiering::BudgetedChunks;
 use raftline_services::tiering::restore_progress::RestoreStatus;
+use raftline_shard::controller::topic_changes::pending_error;
 use raftline_shard::image::MetadataImage;
 use raftline_shard::types::{ControllerCommand, DisplayName, LinkAction, LinkCommand};
 use raftline_tiering::backup::{self, Backup};
@@ -65,6 +66,13 @@ impl TopicRestores {
             return Err(OperationError::Exists(format!(
                 "topic {name} exists, and a restore never overwrites a topic. Choose another name with --as{}",
                 earlier.unwrap_or_default()
+            )));
+        }
+
+        if let Some(deletion) = image.topic_changes.pending(&name) {
+            let pending = pending_error(&image, &self.broker.view.conditions(), deletion);
+            return Err(OperationError::Exists(format!(
+                "{pending}. Until then, restore the topic under another name with --as"
             )));
         }
 

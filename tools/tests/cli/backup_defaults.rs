@@ -74,6 +74,34 @@ fn with_only_a_bucket_a_restore_gives_every_record_offset_and_key() {
 }
 
 #[test]
+fn topics_that_were_restored_on_one_broker_regain_their_replicas() {
+    let bucket = Bucket::new();
+    let cluster = ThreeBrokers::start_all_with(1, &["--bucket", bucket.url()]);
+    cluster.write("t", "1\n");
+    cluster.until_ok(&["backup", "create"]);
+    drop(cluster);
+
+    let (restored, report) = Broker::restored(&bucket, "", 0);
+    let name = report["cluster_name"].as_str().unwrap();
+    let _others = ["2", "3"].map(|node| {
+        let joining = [
+            "--cluster",
+            name,
+            "--node-id",
+            node,
+            "--join",
+            &restored.address,
+        ];
+        Broker::start_with(&[&bucket.flags()[..], &joining].concat())
+    });
+
+    eventually("the topic to have three replicas", || {
+        let partitions = restored.line("partition list --topic t");
+        partitions[0]["in_sync"].as_array().map(Vec::len) == Some(3)
+    });
+}
+
+#[test]
 fn an_upgraded_cluster_uploads_its_topics_once_finalize_has_announced_it() {
     let bucket = Bucket::new();
     let broker = start_on("35f1a8a0", &bucket.flags());
@@ -310,4 +338,37 @@ fn a_due_compaction_starts_the_upload_that_it_waits_for() {
 
     // The change was uploaded on its own, and did not need a new copy of the whole log.
     assert_eq!(bucket.objects("batches").len(), 2);
+}
+
+#[test]
+fn a_deletion_uploads_the_objects_that_the_bucket_has_lost() {
+    let bucket = Bucket::new();
+    let broker = Broker::start_with(&bucket.flags());
+    broker.line("topic create orders -p 1");
+    broker.append("orders", "only-in-this-object");
+    broker.line("backup create");
+    std::fs::remove_file(bucket.object_with("only-in-this-object")).unwrap();
+
+    broker.line("topic delete orders");
+    broker.line("topic restore orders");
+    assert_eq!(record_count(&broker, "orders"), 1);
+}
+
+#[test]
+fn a_restore_names_the_pending_deletion_that_holds_its_name() {
+    let bucket = Bucket::new();
+    let mut cluster = ThreeBrokers::start_all_with(1, &["--bucket", bucket.url()]);
+    cluster.until_ok(&words("topic create solo -p 3 -r 1"));
+    cluster.write("solo", "1\n");
+    cluster.until_ok(&words("backup create"));
+    cluster.until_ok(&words("topic alter solo -c raftline.backup=false"));
+
+    cluster.kill(3);
+    eventually_contains("is pending", || cluster.text(&words("topic delete solo")));
+
+    let refusal = cluster.text(&words("topic restore solo --dry-run"));
+    assert!(
+        refusal.contains("is pending") && refusal.contains("--as"),
+        "{refusal}"
+    );
 }

@@ -288,7 +288,7 @@ impl Controller {
         }
 
         let (previous, suspects) = self.last_backup(&catalog).await?;
-        let wait = if purpose == Purpose::Routine {
+        let wait = if matches!(purpose, Purpose::Routine | Purpose::Deletion) {
             JOIN_WAIT
         } else {
             STORE_WAIT

@@ -10,7 +10,7 @@ use raftline_services::cluster::{DeletionHook, Reason, Refused};
 use raftline_services::inquiry::backups::{BackupInquiry, Packed, Purpose, StepAnswer};
 use raftline_shard::controller::internal_topics::is_internal;
 use raftline_shard::image::TopicImage;
-use raftline_shard::limits::TIERING_LEVEL;
+use raftline_shard::limits::{DELETION_BACKUP_LEVEL, TIERING_LEVEL};
 use raftline_shard::topic_configs::tiers::{TopicUploads, UploadMode, topic_uploads};
 use raftline_tiering::backup::cut::{Answer, Step};
 use raftline_tiering::backup::{PartitionBackup, catalog};
@@ -91,9 +91,15 @@ impl Backups {
             return Ok(());
         }
 
+        let purpose = if self.view.image().feature_level < DELETION_BACKUP_LEVEL {
+            Purpose::Routine
+        } else {
+            Purpose::Deletion
+        };
+
         // The operator has chosen not to upload the newest records.
         if self.uploads_of(topic).mode == UploadMode::Paused {
-            return self.create_and_wait(Purpose::Routine).await;
+            return self.create_and_wait(purpose).await;
         }
 
         // A backup covers the whole cluster, so it also serves a retry, and the other topics of a long list.
@@ -104,7 +110,7 @@ impl Backups {
             return Ok(());
         }
 
-        self.create_and_wait(Purpose::Routine).await?;
+        self.create_and_wait(purpose).await?;
         if self.is_in_last_backup(topic, &logs).await? {
             return Ok(());
         }

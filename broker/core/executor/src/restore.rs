@@ -34,7 +34,7 @@ use raftline_shard::controller::recovery::unused_producer_id;
 use raftline_shard::controller::snapshots;
 use raftline_shard::image::access::Access;
 use raftline_shard::image::{MetadataImage, TopicImage};
-use raftline_shard::limits::{FEATURE_LEVEL_MAX, RECOVERY_TERMS};
+use raftline_shard::limits::{DEFAULT_REPLICATION_LEVEL, FEATURE_LEVEL_MAX, RECOVERY_TERMS};
 use raftline_shard::topic_configs::machines::machine_of;
 use raftline_storage::journal::{Redo, write_back};
 use raftline_storage::salvage::Remains;
@@ -277,6 +277,7 @@ impl Restore {
                     skip_lost_terms(&mut restored, record);
                 }
 
+                topic.has_default_replication |= should_regain_replicas(&old, record, &restored);
                 *record = restored;
                 partitions.push(RestoredPartition {
                     name: format!("{}/{index}", topic.name),
@@ -542,6 +543,16 @@ fn commit(
         commit_hint: log.last().index,
         floor: log.durable_position(),
     })
+}
+
+/// Returns whether the restored cluster is too small for the partition's replicas, and can add them once it has grown.
+fn should_regain_replicas(
+    image: &MetadataImage,
+    old: &PartitionRecord,
+    restored: &PartitionRecord,
+) -> bool {
+    image.feature_level >= DEFAULT_REPLICATION_LEVEL
+        && restored.replicas.len() < old.wanted().count()
 }
 
 /// Chooses a partition's replicas in the restored cluster. The partition keeps its previous brokers where they exist,

@@ -196,6 +196,9 @@ pub const UNCONFIRMED_CHANGES_MAX: usize = 1_024;
 /// The feature level from which a topic stores that nobody chose its replication factor.
 pub const DEFAULT_REPLICATION_LEVEL: u32 = 18;
 
+/// The feature level from which the backup before a topic's deletion looks up every object.
+pub const DELETION_BACKUP_LEVEL: u32 = 18;
+
 /// The most partitions that start to gain replicas in one turn of the controller.
 pub const REPLICA_ADDITIONS_AT_ONCE: usize = 64;
 

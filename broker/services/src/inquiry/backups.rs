@@ -42,9 +42,12 @@ pub enum BackupInquiry {
 /// The reason for a backup. Requests that share a backup get the last of their purposes in this order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Purpose {
-    /// The interval has passed, or a topic is about to be deleted.
+    /// The interval has passed.
     #[default]
     Routine,
+    /// A topic is about to be deleted, so this is the last chance to upload its missing objects again. Since feature
+    /// level 18.
+    Deletion,
     /// An operator's request, which waits for the first upload of new topics.
     Request,
     /// The same, but shares no manifest or snapshot with the previous backup.

@@ -357,8 +357,8 @@ const TIERED_TOPICS_NOTE: &str = "The older records of tiered topics are only in
 
 /// The advice for a cluster of one or two brokers.
 const FEW_BROKERS_NOTE: &str = "The restored cluster has fewer than three brokers, so partitions have fewer than \
-    three replicas. After more brokers have joined, add replicas with `raftline topic alter TOPIC --replication 3`. \
-    Do this for each topic and table. Internal topics gain replicas automatically";
+    three replicas. They regain replicas when more brokers join. If the backup is older than feature level 18, run \
+    `raftline topic alter TOPIC --replication 3` for each topic and table then";
 
 /// The effect of a restore or an unsafe recovery on transactions.
 pub(super) const TRANSACTIONS_NOTE: &str = "A transaction may be visible in only some of its partitions, because their \

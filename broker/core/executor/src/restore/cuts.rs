@@ -1,6 +1,8 @@
 //! Plans a cluster from a backup in the bucket, which has the metadata and one cut per partition.
 
-use super::{Restore, RestoreError, RestoredPartition, inherited, skip_lost_terms};
+use super::{
+    Restore, RestoreError, RestoredPartition, inherited, should_regain_replicas, skip_lost_terms,
+};
 use raftline_proto::ids::{ClusterId, GroupId, NodeId, Offset, Term};
 use raftline_proto::link_state::LinkState;
 use raftline_proto::manifest::Manifest;
@@ -84,6 +86,7 @@ impl Restore {
                     skip_lost_terms(&mut restored, record);
                 }
 
+                topic.has_default_replication |= should_regain_replicas(old, record, &restored);
                 *record = restored;
                 partitions.push(RestoredPartition {
                     name: format!("{}/{index}", topic.name),
