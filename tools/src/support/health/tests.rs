@@ -128,6 +128,10 @@ fn every_kind_of_problem_is_reported() {
     assert_eq!(Health::of(&healthy()), Health::default());
     check(|sight, _| sight.metadata.cluster_id.clear(), "not formed");
     check(
+        |sight, _| sight.metadata.brokers.clear(),
+        "no broker has registered",
+    );
+    check(
         |sight, _| sight.metadata.coordinator_node = None,
         "the metadata group has no leader",
     );
