@@ -372,9 +372,22 @@ pub const DECISIONS_MAX: usize = 100_000;
 /// The maximum distinct sets of users' groups in the cached authorisation decisions. A set takes up to 18 KiB.
 pub const DECISION_GROUP_SETS_MAX: usize = 1024;
 
-/// How much unused quota a client can save up for a burst, measured as time at the quota's rate. Half a second's worth
-/// adds at most 5 % to the usage over ten seconds.
-pub const QUOTA_BURST: Duration = Duration::from_millis(500);
+/// The most items of one request's list that are in progress together.
+pub(crate) const LIST_ITEMS_AT_ONCE: usize = 256;
+
+/// The most such items of all requests, besides each request's first. It leaves half of the controller's queue, and
+/// most of a shard's inbox, to other requests.
+pub(crate) const LIST_SLOTS: usize = raftline_shard::limits::PARKED_COMMANDS_MAX / 2;
+
+/// The unused quota that a new or idle client may spend at once, measured as time at the quota's rate. It equals
+/// Kafka's window.
+pub const QUOTA_BURST: Duration = Duration::from_secs(10);
+
+/// The size of a fetch response under a quota, measured as time at the quota's rate.
+pub(crate) const QUOTA_FETCH_TIME: Duration = Duration::from_millis(250);
+
+/// The shortest time between two searches for the token buckets of idle clients.
+pub(crate) const QUOTA_SWEEP_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The longest single throttle of a client. Any excess usage that remains counts toward its next throttle.
 pub const THROTTLE_MAX: Duration = Duration::from_secs(3600);

@@ -446,7 +446,7 @@ async fn fetch_quota_delays_later_fetches() {
             "create",
             "--user",
             "ANONYMOUS",
-            "consumer_byte_rate=20000",
+            "consumer_byte_rate=5000",
         ],
         b"",
     );
@@ -467,7 +467,7 @@ async fn fetch_quota_delays_later_fetches() {
         next(&mut consumer).await.ack().await.unwrap();
     }
 
-    // The first seven records take 3.5 s at this rate, less the allowed burst.
+    // The first seven records take 14 s at this rate, less the allowed burst of 10 s.
     assert!(
         began.elapsed() >= Duration::from_secs(2),
         "{:?}",

@@ -1,7 +1,9 @@
 //! Client quotas (KIP-13, KIP-55, KIP-124). A client that exceeds its quota is delayed, never rejected.
 
 use super::Admission;
-use crate::limits::{QUOTA_BUCKETS_MAX, QUOTA_BURST, THROTTLE_MAX};
+use crate::limits::{
+    QUOTA_BUCKETS_MAX, QUOTA_BURST, QUOTA_FETCH_TIME, QUOTA_SWEEP_INTERVAL, THROTTLE_MAX,
+};
 use crate::request::{ANONYMOUS, BROKERS, RequestContext};
 use parking_lot::Mutex;
 use raftline_engine::telemetry::counters::Count;
@@ -55,6 +57,11 @@ impl TokenBucket {
     }
 }
 
+/// Returns the debt of a new or idle client, which may spend a whole burst.
+fn least_debt(rate: f64) -> f64 {
+    -rate * QUOTA_BURST.as_secs_f64()
+}
+
 impl Quotas {
     pub(super) fn allowance(&self, shared_by: impl Hash, rate: f64) -> Allowance {
         Allowance {
@@ -72,8 +79,8 @@ impl Quotas {
         now: Monotonic,
     ) -> Duration {
         let TokenBuckets { all, swept } = &mut *self.buckets.lock();
-        if all.len() >= QUOTA_BUCKETS_MAX && now.since(*swept) > QUOTA_BURST {
-            all.retain(|_, bucket| bucket.debt(now) > 0.0);
+        if all.len() >= QUOTA_BUCKETS_MAX && now.since(*swept) > QUOTA_SWEEP_INTERVAL {
+            all.retain(|_, bucket| bucket.debt(now) > least_debt(bucket.rate));
             *swept = now;
         }
 
@@ -82,11 +89,11 @@ impl Quotas {
         }
 
         let bucket = all.entry(bucket).or_insert(TokenBucket {
-            debt: 0.0,
+            debt: least_debt(rate),
             rate,
             at: now,
         });
-        let debt = bucket.debt(now).max(-rate * QUOTA_BURST.as_secs_f64()) + amount;
+        let debt = bucket.debt(now).max(least_debt(rate)) + amount;
         *bucket = TokenBucket {
             debt,
             rate,
@@ -169,7 +176,7 @@ impl Admission {
     pub fn fetch_bytes_max(&self, request: &RequestContext) -> u64 {
         #[expect(clippy::cast_possible_truncation, reason = "it saturates")]
         let bytes =
-            |allowance: Allowance| (allowance.rate * QUOTA_BURST.as_secs_f64() / 2.0).ceil() as u64;
+            |allowance: Allowance| (allowance.rate * QUOTA_FETCH_TIME.as_secs_f64()).ceil() as u64;
         self.allowance(request, QuotaKind::Fetch)
             .map_or(u64::MAX, bytes)
     }
@@ -286,9 +293,9 @@ mod tests {
     }
 
     #[test]
-    fn a_throttled_client_gets_its_rate_and_idling_saves_only_a_short_burst() {
+    fn a_throttled_client_gets_its_rate_and_idling_saves_only_one_burst() {
         let quotas = Quotas::default();
-        for (began, expected) in [(0, 100), (3_600_000_000, 105)] {
+        for (began, expected) in [(0, 200), (10_000_000, 100), (3_600_000_000, 200)] {
             let mut now = Monotonic(began);
             let mut requests = 0;
             while now.0 < began + 9_999_000 {
@@ -303,7 +310,7 @@ mod tests {
     fn many_client_ids_use_bounded_memory_and_are_throttled() {
         let quotas = Quotas::default();
         let waits = (0..QUOTA_BUCKETS_MAX + 10)
-            .map(|client| quotas.take(quotas.allowance(client, 1.0), 1.0, Monotonic::ZERO));
+            .map(|client| quotas.take(quotas.allowance(client, 1.0), 2.0, Monotonic::ZERO));
         assert_eq!(waits.max(), Some(Duration::from_secs(10)));
         assert_eq!(quotas.buckets.lock().all.len(), QUOTA_BUCKETS_MAX + 1);
     }

@@ -35,7 +35,7 @@ async fn client_over_a_quota_is_throttled_on_every_connection() {
     let mut writer = secured.connect("writer").await;
     let mut reader = secured.connect("reader").await;
     let mut asker = secured.connect("asker").await;
-    assert!((99_000..103_000).contains(&writer.ask(9, &write).await.throttle_time_ms));
+    assert!((89_000..93_000).contains(&writer.ask(9, &write).await.throttle_time_ms));
     assert_eq!(
         (
             root.ask(9, &write).await.throttle_time_ms,
@@ -44,7 +44,7 @@ async fn client_over_a_quota_is_throttled_on_every_connection() {
         (0, 0)
     );
     assert!(
-        (99_000..103_000).contains(&reader.ask(12, &read).await.throttle_time_ms),
+        (89_000..93_000).contains(&reader.ask(12, &read).await.throttle_time_ms),
         "for one batch of the three"
     );
 
