@@ -65,6 +65,8 @@ pub(crate) async fn commit(
         member_id: request.member_id.to_string(),
         instance_id: owned(request.group_instance_id.as_ref()),
         generation: request.generation_id_or_member_epoch,
+        retention_ms: (request.retention_time_ms != DEFAULT_RETENTION)
+            .then_some(request.retention_time_ms),
         offsets: offsets.collect(),
     };
     let answer = if listener.broker.shares.conflicts_with(&asked).await {
@@ -529,6 +531,8 @@ fn by_topic<T>(
 }
 
 const DENIED: i16 = ErrorCode::TopicAuthorizationFailed.code();
+/// The retention time of a commit that chooses none.
+const DEFAULT_RETENTION: i64 = -1;
 const ERROR_FROM: i16 = 2;
 const EPOCHS_FROM: i16 = 5;
 const GROUPS_FROM: i16 = 8;

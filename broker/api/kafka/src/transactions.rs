@@ -377,6 +377,7 @@ pub(crate) async fn commit_offsets(
         member_id: request.member_id.to_string(),
         instance_id: request.group_instance_id.as_deref().map(String::from),
         generation: request.generation_id_or_member_epoch,
+        retention_ms: None,
         offsets: offsets.collect(),
     };
     if listener.broker.shares.conflicts_with(&commit).await {

@@ -147,6 +147,7 @@ pub fn decode_request(
             member_id: commit.member_id,
             instance_id: commit.instance_id,
             generation: commit.generation,
+            retention_ms: None,
             offsets: each_of(commit.offsets, to_commit)?,
         }),
         Request::OffsetCopy(copy) => GroupRequest::OffsetCopy(OffsetCopy {
@@ -531,6 +532,7 @@ mod tests {
             member_id: String::new(),
             instance_id: None,
             generation: -1,
+            retention_ms: None,
             offsets: vec![offset(7, "x"), offset(i64::MAX, "")],
         };
 

@@ -466,6 +466,7 @@ fn commit(group: &str, offset: i64) -> GroupRequest {
         member_id: String::new(),
         instance_id: None,
         generation: -1,
+        retention_ms: None,
         offsets: vec![CommitOffset {
             topic_partition: TopicPartition {
                 topic: "t".to_owned(),

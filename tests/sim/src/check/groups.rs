@@ -256,6 +256,7 @@ mod tests {
             commit_timestamp,
             stamp: None,
             unsubscribed_since: None,
+            expires_at: None,
         });
 
         GroupRecord::Offset {

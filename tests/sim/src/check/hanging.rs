@@ -97,6 +97,7 @@ mod tests {
             commit_timestamp: Timestamp(0),
             stamp: None,
             unsubscribed_since: None,
+            expires_at: None,
         };
         let value = Some(PendingValue {
             offset,

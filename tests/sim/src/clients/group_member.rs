@@ -362,6 +362,7 @@ impl Member {
             member_id: self.id.clone(),
             instance_id: None,
             generation: epoch,
+            retention_ms: None,
             offsets: vec![commit],
         }))
     }

@@ -337,6 +337,7 @@ impl TransactionalProducer {
             member_id: String::new(),
             instance_id: None,
             generation: -1,
+            retention_ms: None,
             offsets: vec![CommitOffset {
                 topic_partition,
                 offset: 0,

@@ -372,6 +372,7 @@ pub(crate) async fn commit_with<F: Future<Output = Result<Answer, Error>>>(
     }
 
     let commit = OffsetCommit {
+        retention_ms: None,
         group: group.clone(),
         member_id: request.member_id,
         instance_id: None,

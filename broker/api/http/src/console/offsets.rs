@@ -204,6 +204,7 @@ pub(super) async fn commit(Action(viewer, query): Action, body: Body<NewOffsets>
         member_id: String::new(),
         instance_id: None,
         generation: -1,
+        retention_ms: None,
         offsets,
     };
     if viewer.broker.shares.conflicts_with(&commit).await {

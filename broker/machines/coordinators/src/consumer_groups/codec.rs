@@ -29,7 +29,7 @@
 //! stays readable for tools that know only version 3. In type 10,000 it follows the order. Both are an `i64`.
 //!
 //! Since feature level 17, type 1 may also have the header `unsubscribed`: [`OffsetValue::unsubscribed_since`] as an
-//! `i64`.
+//! `i64`. Since level 18, it may have the header `expires`: [`OffsetValue::expires_at`] as an `i64`.
 //!
 //! The legacy format of older Raftline versions is also readable; see [`earlier`].
 
@@ -121,17 +121,25 @@ pub(super) fn headers(record: &GroupRecord) -> Vec<(&'static str, Vec<u8>)> {
     let unsubscribed = value
         .unsubscribed_since
         .map(|since| (UNSUBSCRIBED_HEADER, since.get().to_be_bytes().to_vec()));
-    stamp.into_iter().chain(unsubscribed).collect()
+    let expires = value
+        .expires_at
+        .map(|end| (EXPIRES_HEADER, end.get().to_be_bytes().to_vec()));
+    [stamp, unsubscribed, expires]
+        .into_iter()
+        .flatten()
+        .collect()
 }
 
 /// Completes an offset with the fields that its record's headers hold.
 pub(super) fn with_headers(value: OffsetValue, headers: Headers<'_>) -> OffsetValue {
     let stamp = header_value(headers, STAMP_HEADER).map(u64::from_be_bytes);
     let since = header_value(headers, UNSUBSCRIBED_HEADER).map(i64::from_be_bytes);
+    let end = header_value(headers, EXPIRES_HEADER).map(i64::from_be_bytes);
 
     OffsetValue {
         stamp: stamp.map(HistoryStamp),
         unsubscribed_since: since.map(Timestamp),
+        expires_at: end.map(Timestamp),
         ..value
     }
 }
@@ -143,6 +151,7 @@ fn header_value(mut headers: Headers<'_>, name: &str) -> Option<[u8; 8]> {
 
 const STAMP_HEADER: &str = "stamp";
 const UNSUBSCRIBED_HEADER: &str = "unsubscribed";
+const EXPIRES_HEADER: &str = "expires";
 
 /// Kafka's record type numbers, with which keys start.
 mod kind {

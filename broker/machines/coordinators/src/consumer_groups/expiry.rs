@@ -9,7 +9,8 @@ use super::committed_offsets::CommittedOffsets;
 use super::expression_cache::{Catalog, TopicNames};
 use super::leader::{LeaderContext, ProtocolState};
 use super::limits::{
-    COMPARED_GROUPS_MAX, COMPARED_OFFSETS_MAX, EXPIRED_RECORDS_MAX, UNSUBSCRIBED_EXPIRY_LEVEL,
+    COMPARED_GROUPS_MAX, COMPARED_OFFSETS_MAX, EXPIRED_RECORDS_MAX, OFFSET_RETENTION_LEVEL,
+    UNSUBSCRIBED_EXPIRY_LEVEL,
 };
 use super::offsets::offset_record;
 use super::record::{GroupRecord, OffsetValue};
@@ -93,7 +94,7 @@ impl LeaderContext<'_> {
 
                 if self.link_of(&key.0).is_some_and(|link| link.is_read_only()) {
                     tombstones.extend(self.renewal(id, key, value));
-                } else if self.is_old(since)
+                } else if self.is_expired(value, since)
                     && !self.turn.log.is_pending(id, &key)
                     && !self.is_unstable(id, &key)
                 {
@@ -178,7 +179,11 @@ impl LeaderContext<'_> {
                 let value = match (is_needed, stored.unsubscribed_since) {
                     (true, Some(_)) => Some(with_mark(None)),
                     (false, None) => Some(with_mark(Some(self.turn.now.wall))),
-                    (false, Some(since)) if self.is_old(since.max(stored.commit_timestamp)) => None,
+                    (false, Some(since))
+                        if self.is_expired(stored, since.max(stored.commit_timestamp)) =>
+                    {
+                        None
+                    }
                     (true, None) | (false, Some(_)) => continue,
                 };
 
@@ -196,13 +201,29 @@ impl LeaderContext<'_> {
         }
     }
 
-    fn is_old(&self, since: Timestamp) -> bool {
+    /// Returns when an offset expires that is committed now with its own retention time, if that time can be stored.
+    pub(super) fn expiry_time(&self, retention_ms: i64) -> Option<Timestamp> {
+        let image = self.turn.config.group_configs.as_ref()?.0();
+        if image.feature_level < OFFSET_RETENTION_LEVEL {
+            return None;
+        }
+
+        Some(Timestamp(
+            self.turn.now.wall.get().saturating_add(retention_ms),
+        ))
+    }
+
+    /// Returns whether the offset's own retention time is over, or else the broker's, which counts from `since`.
+    fn is_expired(&self, offset: &OffsetValue, since: Timestamp) -> bool {
         let retention =
             i64::try_from(self.turn.config.offsets_retention.as_millis()).unwrap_or(i64::MAX);
         let has_passed =
             |since: Timestamp| self.turn.now.wall.get().saturating_sub(since.get()) >= retention;
 
-        has_passed(since) && self.restored_at().is_none_or(has_passed)
+        let is_over = offset
+            .expires_at
+            .map_or_else(|| has_passed(since), |end| self.turn.now.wall >= end);
+        is_over && self.restored_at().is_none_or(has_passed)
     }
 
     /// Returns when the cluster was restored. The groups of an old backup have had no chance to commit since then.

@@ -201,8 +201,15 @@ pub const MEMBER_BYTES_MAX: usize = 1 << 20;
 /// `UNKNOWN_SERVER_ERROR` for SyncGroup.
 pub const GROUP_BYTES_MAX: usize = 4 << 20;
 
-/// The most partitions in one OffsetCommit, OffsetFetch or OffsetDelete. Error: `INVALID_REQUEST`.
+/// The most partitions in one OffsetCommit or OffsetDelete, and the most repeated ones in an OffsetFetch. Error:
+/// `INVALID_REQUEST`.
 pub const REQUEST_PARTITIONS_MAX: usize = 10_000;
+
+/// The most partitions in one OffsetFetch. Error: `INVALID_REQUEST`.
+pub const FETCHED_PARTITIONS_MAX: usize = raftline_shard::limits::CLUSTER_PARTITIONS_MAX;
+
+/// The feature level from which an offset keeps the retention time of its commit.
+pub const OFFSET_RETENTION_LEVEL: u32 = 18;
 
 /// The most committed offsets of one group. Error: `INVALID_COMMIT_OFFSET_SIZE`.
 pub const GROUP_OFFSETS_MAX: usize = 100_000;

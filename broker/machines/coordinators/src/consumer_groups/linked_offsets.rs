@@ -23,6 +23,7 @@ impl LeaderContext<'_> {
             member_id: String::new(),
             instance_id: None,
             generation: -1,
+            retention_ms: None,
             offsets: copy.offsets.into_iter().map(|(new, _)| new).collect(),
         };
 

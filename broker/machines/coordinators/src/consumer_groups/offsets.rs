@@ -43,6 +43,9 @@ impl LeaderContext<'_> {
             .config
             .offset_metadata_bytes_max
             .min(OFFSET_METADATA_BYTES_MAX);
+        let expires_at = commit
+            .retention_ms
+            .and_then(|retention_ms| self.expiry_time(retention_ms));
         let mut room = self.offset_capacity(&commit.group);
         let is_new_group =
             room == 0 && self.turn.log.planned_offsets_max(self.store, &commit.group) == 0;
@@ -85,6 +88,7 @@ impl LeaderContext<'_> {
                     commit_timestamp: self.turn.now.wall,
                     stamp: self.stamp_for(&key),
                     unsubscribed_since: None,
+                    expires_at,
                 };
 
                 if let Some(transaction) = transaction {

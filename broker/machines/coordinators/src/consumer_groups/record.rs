@@ -101,6 +101,9 @@ pub struct OffsetValue {
     /// The time at which an expiry pass found that the group's members do not subscribe to the topic. Always `None` in
     /// a pending offset, and below [`super::limits::UNSUBSCRIBED_EXPIRY_LEVEL`].
     pub unsubscribed_since: Option<Timestamp>,
+    /// The end of the retention time that the commit chose. Always `None` in a pending offset, and below
+    /// [`super::limits::OFFSET_RETENTION_LEVEL`].
+    pub expires_at: Option<Timestamp>,
 }
 
 /// The group, partition and producer of a pending offset.

@@ -8,6 +8,7 @@
 //!   u8 2, bytes key, bytes value
 //!   u8 3, as 1, but each offset ends with a u64 history stamp, or 0 for none; since feature level 16
 //!   u8 4, as 3, followed in each offset by the i64 time since which it is unsubscribed, or 0; since feature level 17
+//!   u8 5, as 4, followed in each offset by the i64 time at which it expires, or 0; since feature level 18
 //! text, bytes: u32 size, then the content
 //! ```
 
@@ -49,6 +50,7 @@ const OFFSETS: u8 = 1;
 const RECORD: u8 = 2;
 const STAMPED_OFFSETS: u8 = 3;
 const UNSUBSCRIBED_OFFSETS: u8 = 4;
+const EXPIRING_OFFSETS: u8 = 5;
 
 /// The encoded size of an offset with empty metadata.
 const OFFSET_BYTES: usize = 28;
@@ -201,7 +203,7 @@ impl Groups {
 
         while reader.remaining() > 0 {
             match reader.u8().map_err(unreadable)? {
-                kind @ (OFFSETS | STAMPED_OFFSETS | UNSUBSCRIBED_OFFSETS) => {
+                kind @ (OFFSETS | STAMPED_OFFSETS | UNSUBSCRIBED_OFFSETS | EXPIRING_OFFSETS) => {
                     let group = text(&mut reader)?;
                     let topic = text(&mut reader)?;
                     let count = reader.count(usize::MAX, OFFSET_BYTES).map_err(unreadable)?;
@@ -212,9 +214,13 @@ impl Groups {
                             let stamp = reader.u64().map_err(unreadable)?;
                             value.stamp = (stamp != 0).then_some(HistoryStamp(stamp));
                         }
-                        if kind == UNSUBSCRIBED_OFFSETS {
+                        if kind >= UNSUBSCRIBED_OFFSETS {
                             let since = reader.u64().map_err(unreadable)?.cast_signed();
                             value.unsubscribed_since = (since != 0).then_some(Timestamp(since));
+                        }
+                        if kind == EXPIRING_OFFSETS {
+                            let end = reader.u64().map_err(unreadable)?.cast_signed();
+                            value.expires_at = (end != 0).then_some(Timestamp(end));
                         }
                         offsets.push((partition, value));
                     }
@@ -278,7 +284,9 @@ impl PartEncoder {
         }
 
         // The oldest sufficient kind is written, so that a snapshot needs no higher feature level than its records.
-        let kind = if taken
+        let kind = if taken.iter().any(|(_, value)| value.expires_at.is_some()) {
+            EXPIRING_OFFSETS
+        } else if taken
             .iter()
             .any(|(_, value)| value.unsubscribed_since.is_some())
         {
@@ -303,9 +311,13 @@ impl PartEncoder {
             if kind != OFFSETS {
                 self.writer.u64(value.stamp.map_or(0, |stamp| stamp.0));
             }
-            if kind == UNSUBSCRIBED_OFFSETS {
+            if kind >= UNSUBSCRIBED_OFFSETS {
                 let since = value.unsubscribed_since.unwrap_or_default();
                 self.writer.u64(since.get().cast_unsigned());
+            }
+            if kind == EXPIRING_OFFSETS {
+                let end = value.expires_at.unwrap_or_default();
+                self.writer.u64(end.get().cast_unsigned());
             }
         }
 
@@ -354,6 +366,7 @@ fn offset(reader: &mut Reader<'_>) -> Result<(i32, OffsetValue), LoadError> {
         metadata: text(reader)?,
         stamp: None,
         unsubscribed_since: None,
+        expires_at: None,
     };
     Ok((partition, value))
 }

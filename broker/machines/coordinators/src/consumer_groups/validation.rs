@@ -3,8 +3,9 @@
 
 use super::assignor::Assignor;
 use super::limits::{
-    ASSIGNED_PARTITIONS_MAX, ASSIGNED_TOPICS_MAX, GroupsConfig, LEAVING_MAX, MEMBER_BYTES_MAX,
-    MEMBERS_MAX, PROTOCOLS_MAX, REQUEST_PARTITIONS_MAX, SUBSCRIBED_TOPICS_MAX,
+    ASSIGNED_PARTITIONS_MAX, ASSIGNED_TOPICS_MAX, FETCHED_PARTITIONS_MAX, GroupsConfig,
+    LEAVING_MAX, MEMBER_BYTES_MAX, MEMBERS_MAX, PROTOCOLS_MAX, REQUEST_PARTITIONS_MAX,
+    SUBSCRIBED_TOPICS_MAX,
 };
 use super::names::{check_group, check_member_id, check_name, check_optional_name};
 use super::types::{
@@ -14,6 +15,7 @@ use super::types::{
 use alloc::collections::BTreeSet;
 use core::time::Duration;
 use raftline_proto::limits::TOPIC_NAME_BYTES_MAX;
+use raftline_proto::ordering::CollectOrdered;
 
 /// Validates a request without looking at its group.
 ///
@@ -32,7 +34,9 @@ pub(super) fn check(request: &GroupRequest, config: &GroupsConfig) -> Result<(),
             check_name("group id", &copy.group).map_err(|_| GroupError::InvalidGroupId)?;
             check_partitions(copy.offsets.iter().map(|(new, _)| &new.topic_partition))
         }
-        GroupRequest::OffsetFetch(fetch) => check_partitions(fetch.partitions.iter().flatten()),
+        GroupRequest::OffsetFetch(fetch) => {
+            check_fetch(fetch.partitions.as_deref().unwrap_or_default())
+        }
         GroupRequest::OffsetDelete(delete) => check_partitions(delete.partitions.iter()),
         GroupRequest::DeleteGroup { .. }
         | GroupRequest::Describe { .. }
@@ -233,23 +237,46 @@ fn check_subscription(beat: &ConsumerHeartbeat) -> Result<(), GroupError> {
     Ok(())
 }
 
-fn check_partitions<'a>(
-    partitions: impl Iterator<Item = &'a TopicPartition>,
-) -> Result<(), GroupError> {
-    let mut count = 0;
-    for topic_partition in partitions {
-        count += 1;
-        if count > REQUEST_PARTITIONS_MAX {
-            return Err(GroupError::InvalidRequest(
-                "the request names more than 10000 partitions".into(),
-            ));
-        }
+fn check_fetch(partitions: &[TopicPartition]) -> Result<(), GroupError> {
+    if partitions.len() > FETCHED_PARTITIONS_MAX {
+        return Err(GroupError::InvalidRequest(
+            "the request names more than 200000 partitions, which no cluster has".into(),
+        ));
+    }
 
-        if topic_partition.topic.len() > TOPIC_NAME_BYTES_MAX {
+    // Each repetition copies the offset's metadata into the response.
+    if partitions.len() > REQUEST_PARTITIONS_MAX {
+        let distinct: BTreeSet<_> = partitions
+            .iter()
+            .map(|it| (&it.topic, it.partition))
+            .collect_set();
+        if partitions.len() - distinct.len() > REQUEST_PARTITIONS_MAX {
             return Err(GroupError::InvalidRequest(
-                "a topic's name is longer than 249 bytes".into(),
+                "the request repeats more than 10000 partitions".into(),
             ));
         }
+    }
+
+    partitions.iter().try_for_each(check_topic_name)
+}
+
+fn check_partitions<'a>(
+    mut partitions: impl ExactSizeIterator<Item = &'a TopicPartition>,
+) -> Result<(), GroupError> {
+    if partitions.len() > REQUEST_PARTITIONS_MAX {
+        return Err(GroupError::InvalidRequest(
+            "the request names more than 10000 partitions".into(),
+        ));
+    }
+
+    partitions.try_for_each(check_topic_name)
+}
+
+fn check_topic_name(partition: &TopicPartition) -> Result<(), GroupError> {
+    if partition.topic.len() > TOPIC_NAME_BYTES_MAX {
+        return Err(GroupError::InvalidRequest(
+            "a topic's name is longer than 249 bytes".into(),
+        ));
     }
 
     Ok(())

@@ -42,6 +42,7 @@ fn offset_fields(reader: &mut Reader<'_>) -> Read<OffsetValue> {
         commit_timestamp: Timestamp(int64(reader)?),
         stamp: None,
         unsubscribed_since: None,
+        expires_at: None,
     })
 }
 

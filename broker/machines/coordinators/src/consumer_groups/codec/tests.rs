@@ -101,6 +101,7 @@ pub(super) fn record(rng: &mut Random) -> GroupRecord {
                 commit_timestamp: Timestamp(int64(rng)),
                 stamp: None,
                 unsubscribed_since: None,
+                expires_at: None,
             });
 
             GroupRecord::Offset {
@@ -309,6 +310,7 @@ fn offset_and_classic_byte_layout_is_stable() {
         commit_timestamp: Timestamp(9),
         stamp: None,
         unsubscribed_since: None,
+        expires_at: None,
     };
     let offset = GroupRecord::Offset {
         group: "g".into(),

@@ -24,6 +24,8 @@ pub struct OffsetCommit {
     pub instance_id: Option<String>,
     /// The member's generation or KIP-848 member epoch, or -1 if the sender is not a member of the group.
     pub generation: i32,
+    /// The offsets' own retention time. Only Kafka's OffsetCommit in versions 2 to 4 has one, and is never forwarded.
+    pub retention_ms: Option<i64>,
     pub offsets: Vec<CommitOffset>,
 }
 

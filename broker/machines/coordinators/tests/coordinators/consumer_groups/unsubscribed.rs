@@ -5,7 +5,8 @@ use crate::consumer_groups::transactional::{end, send};
 use crate::consumer_groups::world::*;
 use raftline_coordinators::consumer_groups::Groups;
 use raftline_coordinators::consumer_groups::limits::{
-    EXPIRED_RECORDS_MAX, GroupsConfig, MetadataSource, UNSUBSCRIBED_EXPIRY_LEVEL,
+    EXPIRED_RECORDS_MAX, GroupsConfig, MetadataSource, OFFSET_RETENTION_LEVEL,
+    UNSUBSCRIBED_EXPIRY_LEVEL,
 };
 use raftline_coordinators::consumer_groups::types::{
     ConsumerHeartbeat, GroupRequest, JoinGroup, OffsetCommit, TopicFilter,
@@ -144,8 +145,17 @@ fn restarts_and_rebalances_do_not_postpone_the_expiry() {
 }
 
 #[test]
-fn the_mark_is_loaded_from_the_record_header() {
-    let (mut world, _) = world_with_offsets();
+fn the_mark_and_the_expiry_time_are_loaded_from_the_record_headers() {
+    let (mut world, image) = world_with_offsets();
+    image.lock().unwrap().feature_level = OFFSET_RETENTION_LEVEL;
+    let request = OffsetCommit {
+        retention_ms: Some(1_000_000),
+        ..commit("", -1, 0, 5)
+    };
+    world
+        .call(GroupRequest::OffsetCommit(request))
+        .expect("committed");
+
     say(&mut world, join_beat("a"));
     world.pass(minutes(2));
     let mark = world.groups.encode(world.log.last().unwrap());
@@ -309,4 +319,27 @@ fn offsets_age_from_the_clusters_restore() {
     assert_eq!(offsets(&mut world), BOTH);
     world.pass(minutes(3));
     assert_eq!(offsets(&mut world), [""; 0]);
+}
+
+#[test]
+fn a_commits_own_retention_time_replaces_the_brokers() {
+    for (level, retention, kept) in [(18, 180, 180), (18, 10, 10), (17, 180, 60)] {
+        let (mut world, image) = world_with_offsets();
+        image.lock().unwrap().feature_level = level;
+
+        let request = OffsetCommit {
+            retention_ms: Some(retention * 60_000),
+            ..commit_u("", -1, 0, 5)
+        };
+        world
+            .call(GroupRequest::OffsetCommit(request))
+            .expect("committed");
+        let has_u = |world: &mut World| offsets(world).contains(&"u-0=5".to_owned());
+
+        world.pass(minutes(kept - 1));
+        world.fail_over();
+        assert!(has_u(&mut world), "level {level}, {retention} minutes");
+        world.pass(minutes(3));
+        assert!(!has_u(&mut world), "level {level}, {retention} minutes");
+    }
 }

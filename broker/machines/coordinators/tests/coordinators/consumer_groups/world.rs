@@ -150,6 +150,7 @@ impl World {
         {
             value.stamp = None;
             value.unsubscribed_since = None;
+            value.expires_at = None;
         }
         assert_eq!(
             GroupRecord::decode(&key, value.as_deref()),
@@ -441,6 +442,7 @@ pub fn commit(member_id: &str, generation: i32, partition: i32, offset: i64) -> 
         member_id: member_id.into(),
         instance_id: None,
         generation,
+        retention_ms: None,
         offsets: vec![offset],
     }
 }

@@ -34,6 +34,7 @@ pub(super) fn offset(key: &mut Reader<'_>, bytes: Option<&[u8]>) -> EarlierRead<
             commit_timestamp: Timestamp(i64(reader)?),
             stamp: None,
             unsubscribed_since: None,
+            expires_at: None,
         })
     })?;
 

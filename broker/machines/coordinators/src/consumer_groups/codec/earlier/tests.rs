@@ -270,6 +270,7 @@ fn legacy_byte_layout_is_stable() {
         commit_timestamp: Timestamp(9),
         stamp: None,
         unsubscribed_since: None,
+        expires_at: None,
     };
     let record = GroupRecord::Offset {
         group: "g".into(),
