@@ -22,6 +22,7 @@ use raftline_proto::access::{
     AccessRecord, Acl, AclFilter, Operation, PatternFilter, PatternType, Permission, ResourceType,
 };
 use raftline_shard::image::access::Access;
+use std::collections::BTreeSet;
 
 /// Handles DescribeAcls. The ACLs are grouped by resource pattern.
 pub(crate) async fn describe(
@@ -124,8 +125,10 @@ pub(crate) async fn delete(
 ) -> DeleteAclsResponse {
     let access = current(listener, call).await;
     let mut results = Vec::new();
+    let mut matched = BTreeSet::new();
+
     for filter in request.filters {
-        // Each filter scans all ACLs.
+        // A filter can scan all ACLs.
         tokio::task::yield_now().await;
 
         let codes = [
@@ -144,19 +147,8 @@ pub(crate) async fn delete(
             ],
         );
 
-        let changes: Vec<_> = found
-            .iter()
-            .flatten()
-            .cloned()
-            .map(AccessRecord::AclDeleted)
-            .collect();
-        let found = listener
-            .broker
-            .cluster
-            .change_access(&call.context, &changes)
-            .await
-            .map_err(errors::controller_error)
-            .and(found);
+        matched.extend(found.iter().flatten().cloned());
+
         let result = DeleteAclsFilterResult::default()
             .with_matching_acls(found.iter().flatten().map(deleted).collect());
         let (error, why) = outcome(found.map(drop));
@@ -166,6 +158,22 @@ pub(crate) async fn delete(
             result.with_error_code(error).with_error_message(why),
         )
         .await;
+    }
+
+    let changes: Vec<_> = matched.into_iter().map(AccessRecord::AclDeleted).collect();
+    let done = listener
+        .broker
+        .cluster
+        .change_access(&call.context, &changes)
+        .await;
+
+    if let Err(refused) = done {
+        let (error, why) = outcome(Err(errors::controller_error(refused)));
+        for result in results.iter_mut().filter(|it| !it.matching_acls.is_empty()) {
+            *result = DeleteAclsFilterResult::default()
+                .with_error_code(error)
+                .with_error_message(why.clone());
+        }
     }
 
     DeleteAclsResponse::default().with_filter_results(results)
@@ -224,12 +232,7 @@ fn matching(
         return Ok(Vec::new());
     };
 
-    Ok(access
-        .acls
-        .iter()
-        .filter(|acl| filter.matches(acl))
-        .cloned()
-        .collect())
+    Ok(access.acls.matching(&filter))
 }
 
 fn filter(

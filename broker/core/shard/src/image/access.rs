@@ -11,9 +11,11 @@ use core::net::IpAddr;
 use core::ops::Bound::{Excluded, Included, Unbounded};
 use pattern_acls::PatternAcls;
 use raftline_proto::access::{
-    AccessRecord, Acl, Operation, PatternType, Permission, QuotaEntity, QuotaKind, QuotaRate,
-    Resource, ResourcePattern, ResourceType, ScramCredential, ScramMechanism, WILDCARD,
+    AccessRecord, Acl, AclFilter, Operation, PatternFilter, PatternType, Permission, QuotaEntity,
+    QuotaKind, QuotaRate, Resource, ResourcePattern, ResourceType, ScramCredential, ScramMechanism,
+    WILDCARD,
 };
+use raftline_proto::ordering::Order;
 use raftline_proto::table_binding::{TableApi, TableBinding};
 use rpds::RedBlackTreeMapSync;
 
@@ -158,6 +160,38 @@ impl Acls {
     /// Returns the ACLs in ascending order, which groups them by pattern.
     pub fn iter(&self) -> impl Iterator<Item = &Acl> {
         self.by_pattern.values().flat_map(PatternAcls::iter)
+    }
+
+    /// Returns the ACLs that match the filter, in ascending order. A filter that names one pattern examines only that
+    /// pattern's ACLs, and only those of its principal if it names one too.
+    #[must_use]
+    pub fn matching(&self, filter: &AclFilter) -> Vec<Acl> {
+        let matches = |acl: &&Acl| filter.matches(acl);
+        let (Some(resource_type), PatternFilter::Only(pattern_type), Some(name)) =
+            (filter.resource_type, filter.pattern, filter.name.clone())
+        else {
+            return self.iter().filter(matches).cloned().collect();
+        };
+
+        let pattern = ResourcePattern {
+            resource_type,
+            pattern_type,
+            name,
+        };
+        let Some(acls) = self.by_pattern.get(&pattern) else {
+            return Vec::new();
+        };
+        let Some(principal) = &filter.principal else {
+            return acls.iter().filter(matches).cloned().collect();
+        };
+
+        let mut found: Vec<Acl> = acls
+            .of_principal(principal)
+            .filter(matches)
+            .cloned()
+            .collect();
+        found.order();
+        found
     }
 
     /// Returns whether any ACL names a specific host, so that a decision can depend on the client's address.

@@ -53,6 +53,15 @@ impl PatternAcls {
         self.all.iter()
     }
 
+    pub(super) fn of_principal<'a>(&'a self, principal: &'a str) -> impl Iterator<Item = &'a Acl> {
+        let clients = self
+            .by_client
+            .range((principal.into(), Subnet::around(None, 0))..);
+        clients
+            .take_while(move |((name, _), _)| name == principal)
+            .flat_map(|(_, acls)| acls)
+    }
+
     pub(super) fn count(&self) -> usize {
         self.all.size()
     }
