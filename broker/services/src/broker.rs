@@ -15,6 +15,7 @@ use super::forward::Forwarder;
 use super::groups::GroupCoordinators;
 use super::groups::router::GroupRouter;
 use super::leadership::LeaderTransfers;
+use super::lists::ListSlots;
 use super::local_node::LocalNode;
 use super::machines::EngineHandles;
 use super::machines::registry::MachineRegistry;
@@ -60,6 +61,7 @@ pub struct Broker {
     pub group_router: Arc<GroupRouter>,
     pub groups: Arc<GroupCoordinators>,
     pub leadership: LeaderTransfers,
+    pub lists: ListSlots,
     pub liveness: Arc<BrokerLiveness>,
     pub machines: MachineRegistry,
     pub partitions: Arc<Partitions>,
@@ -184,6 +186,7 @@ impl Broker {
             batches,
             group_router: Arc::new(group_router()),
             leadership: LeaderTransfers::new(node, &forwarder),
+            lists: ListSlots::default(),
             admission,
             applications,
             audit,

@@ -32,6 +32,7 @@ pub mod host;
 pub mod inquiry;
 pub mod leadership;
 pub mod limits;
+pub mod lists;
 pub mod local_node;
 pub mod machines;
 mod partition_reports;

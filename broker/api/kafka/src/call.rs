@@ -4,6 +4,7 @@ use super::fetch_sessions::ConnectionId;
 use super::response_meter::ResponseMeter;
 use super::sequence_gaps::SequenceGaps;
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use raftline_kafka::kafka_protocol::protocol::Encodable;
 use raftline_kafka::messages;
@@ -11,6 +12,7 @@ use raftline_proto::time::Monotonic;
 use raftline_services::admission::Admission;
 use raftline_services::admission::response_memory::Evicted;
 use raftline_services::admission::trace::Trace;
+use raftline_services::lists::{ListItem, ListSlots};
 use raftline_services::partitions::Permits;
 use raftline_services::request::RequestContext;
 use std::fmt;
@@ -47,6 +49,23 @@ impl Call {
         let bytes = result.compute_size(self.version()).unwrap_or(0);
         results.push(result);
         self.meter.add(bytes).await;
+    }
+
+    /// Runs the items of a list concurrently, and returns their results in order. Each is added as by [`Call::push`].
+    pub(crate) fn push_all<'a, T: Encodable + Send + 'a>(
+        &'a self,
+        slots: &'a ListSlots,
+        items: impl Iterator<Item = ListItem<'a, T>> + Send + 'a,
+    ) -> BoxFuture<'a, Vec<T>> {
+        let mut list = slots.run(items);
+
+        Box::pin(async move {
+            let mut results = Vec::new();
+            while let Some(result) = list.next().await {
+                self.push(&mut results, result).await;
+            }
+            results
+        })
     }
 
     /// Reserves a response's memory, counts its errors and sets its throttle time.

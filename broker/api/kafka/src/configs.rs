@@ -13,8 +13,8 @@ use raftline_kafka::kafka_protocol::messages::describe_configs_response::{
 };
 use raftline_kafka::kafka_protocol::messages::{
     AlterConfigsRequest, AlterConfigsResponse, DescribeConfigsRequest, DescribeConfigsResponse,
-    IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, alter_configs_response,
-    incremental_alter_configs_response,
+    IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, alter_configs_request,
+    alter_configs_response, incremental_alter_configs_request, incremental_alter_configs_response,
 };
 use raftline_proto::access::{Operation, Resource};
 use raftline_proto::ids::NodeId;
@@ -77,12 +77,9 @@ fn described(
     synonyms: bool,
     documentation: bool,
 ) -> Result<Vec<DescribeConfigsResourceResult>, KafkaError> {
-    let asked = |name: &str| {
-        resource
-            .configuration_keys
-            .as_ref()
-            .is_none_or(|keys| keys.iter().any(|key| &**key == name))
-    };
+    // As in Kafka, an empty list asks for all configs, like a null one.
+    let keys = resource.configuration_keys.as_deref().unwrap_or_default();
+    let asked = |name: &str| keys.is_empty() || keys.iter().any(|key| &**key == name);
 
     match resource.resource_type {
         TOPIC => {
@@ -328,56 +325,66 @@ pub(crate) async fn alter(
     call: &Call,
     request: AlterConfigsRequest,
 ) -> AlterConfigsResponse {
-    let mut responses = Vec::with_capacity(request.resources.len());
-    for resource in request.resources {
-        let configs = resource.configs.into_iter();
-        let wanted = configs.map(|config| {
-            (
-                config.name.to_string(),
-                config.value.map(|value| value.to_string()),
-            )
-        });
-        let done = async {
-            listener.require(
-                call,
-                Operation::AlterConfigs,
-                acl_resource(resource.resource_type, &resource.resource_name),
-            )?;
+    let slots = &listener.broker.lists;
+    let items = request.resources.into_iter().map(|resource| {
+        let subject = (resource.resource_type, resource.resource_name.clone());
+        slots.item(
+            subject,
+            alter_resource(listener, call, resource, request.validate_only),
+        )
+    });
 
-            let owner = owner(resource.resource_type, &resource.resource_name)?;
-            let wanted: BTreeMap<_, _> = wanted
-                .filter(|(name, value)| value.is_some() || is_known(owner, name))
-                .collect_map();
+    AlterConfigsResponse::default().with_responses(call.push_all(slots, items).await)
+}
 
-            let cluster = &listener.broker.cluster;
-            if let ConfigOwner::Group(group) = owner {
-                let omitted = cluster
-                    .configs_set(owner)
-                    .into_keys()
-                    .filter(|name| !wanted.contains_key(name));
-                let mut changes: Vec<_> = omitted.map(|name| (name, ConfigChange::Reset)).collect();
-                for (name, value) in wanted {
-                    changes.push((name, value.map_or(ConfigChange::Reset, ConfigChange::Set)));
-                }
-                return alter_group(listener, call, group, changes, request.validate_only).await;
+async fn alter_resource(
+    listener: &ListenerState,
+    call: &Call,
+    resource: alter_configs_request::AlterConfigsResource,
+    validate_only: bool,
+) -> alter_configs_response::AlterConfigsResourceResponse {
+    let configs = resource.configs.into_iter();
+    let wanted = configs.map(|config| {
+        (
+            config.name.to_string(),
+            config.value.map(|value| value.to_string()),
+        )
+    });
+    let done = async {
+        listener.require(
+            call,
+            Operation::AlterConfigs,
+            acl_resource(resource.resource_type, &resource.resource_name),
+        )?;
+
+        let owner = owner(resource.resource_type, &resource.resource_name)?;
+        let wanted: BTreeMap<_, _> = wanted
+            .filter(|(name, value)| value.is_some() || is_known(owner, name))
+            .collect_map();
+
+        let cluster = &listener.broker.cluster;
+        if let ConfigOwner::Group(group) = owner {
+            let omitted = cluster
+                .configs_set(owner)
+                .into_keys()
+                .filter(|name| !wanted.contains_key(name));
+            let mut changes: Vec<_> = omitted.map(|name| (name, ConfigChange::Reset)).collect();
+            for (name, value) in wanted {
+                changes.push((name, value.map_or(ConfigChange::Reset, ConfigChange::Set)));
             }
+            return alter_group(listener, call, group, changes, validate_only).await;
+        }
 
-            let done = cluster
-                .replace_configs(owner, wanted, request.validate_only)
-                .await;
-            done.map_err(errors::no_topic)
-        };
-        let (error, why) = outcome(done.await);
+        let done = cluster.replace_configs(owner, wanted, validate_only).await;
+        done.map_err(errors::no_topic)
+    };
+    let (error, why) = outcome(done.await);
 
-        let result = alter_configs_response::AlterConfigsResourceResponse::default()
-            .with_error_code(error)
-            .with_error_message(why)
-            .with_resource_type(resource.resource_type)
-            .with_resource_name(resource.resource_name);
-        call.push(&mut responses, result).await;
-    }
-
-    AlterConfigsResponse::default().with_responses(responses)
+    alter_configs_response::AlterConfigsResourceResponse::default()
+        .with_error_code(error)
+        .with_error_message(why)
+        .with_resource_type(resource.resource_type)
+        .with_resource_name(resource.resource_name)
 }
 
 /// Handles IncrementalAlterConfigs. Configs that the request omits keep their values.
@@ -386,75 +393,88 @@ pub(crate) async fn alter_incrementally(
     call: &Call,
     request: IncrementalAlterConfigsRequest,
 ) -> IncrementalAlterConfigsResponse {
-    let mut responses = Vec::with_capacity(request.resources.len());
-    for resource in request.resources {
-        let changes = resource.configs.into_iter().map(|config| {
-            let name = config.name.to_string();
-            let words = config.value.as_ref().map(|words| words.to_string()).unwrap_or_default();
-            let change = match (config.config_operation, config.value) {
-                (SET, Some(value)) => ConfigChange::Set(value.to_string()),
-                (SET, None) => {
-                    return Err((
-                        ErrorCode::InvalidRequest,
-                        format!(
-                            "config `{name}` cannot be set to null: give a value, or reset the config \
+    let slots = &listener.broker.lists;
+    let items = request.resources.into_iter().map(|resource| {
+        let subject = (resource.resource_type, resource.resource_name.clone());
+        slots.item(
+            subject,
+            alter_resource_incrementally(listener, call, resource, request.validate_only),
+        )
+    });
+
+    IncrementalAlterConfigsResponse::default().with_responses(call.push_all(slots, items).await)
+}
+
+async fn alter_resource_incrementally(
+    listener: &ListenerState,
+    call: &Call,
+    resource: incremental_alter_configs_request::AlterConfigsResource,
+    validate_only: bool,
+) -> incremental_alter_configs_response::AlterConfigsResourceResponse {
+    let changes = resource.configs.into_iter().map(|config| {
+        let name = config.name.to_string();
+        let words = config
+            .value
+            .as_ref()
+            .map(|words| words.to_string())
+            .unwrap_or_default();
+        let change = match (config.config_operation, config.value) {
+            (SET, Some(value)) => ConfigChange::Set(value.to_string()),
+            (SET, None) => {
+                return Err((
+                    ErrorCode::InvalidRequest,
+                    format!(
+                        "config `{name}` cannot be set to null: give a value, or reset the config \
                              with the DELETE operation"
-                        ),
-                    ));
-                }
-                (DELETE, _) => ConfigChange::Reset,
-                (APPEND, _) => ConfigChange::List(ListChange::Append, words),
-                (SUBTRACT, _) => ConfigChange::List(ListChange::Subtract, words),
-                (operation, _) => {
-                    let why = format!(
-                        "unknown config operation {operation}. Use SET (0), DELETE (1), APPEND (2) or \
+                    ),
+                ));
+            }
+            (DELETE, _) => ConfigChange::Reset,
+            (APPEND, _) => ConfigChange::List(ListChange::Append, words),
+            (SUBTRACT, _) => ConfigChange::List(ListChange::Subtract, words),
+            (operation, _) => {
+                let why = format!(
+                    "unknown config operation {operation}. Use SET (0), DELETE (1), APPEND (2) or \
                          SUBTRACT (3)"
-                    );
-                    return Err((ErrorCode::InvalidRequest, why));
-                }
-            };
-
-            Ok((name, change))
-        });
-        let changes: Result<Vec<_>, KafkaError> = changes.collect();
-        let done = async {
-            listener.require(
-                call,
-                Operation::AlterConfigs,
-                acl_resource(resource.resource_type, &resource.resource_name),
-            )?;
-
-            let mut changes = changes?;
-            if resource.resource_type == BROKER_LOGGER {
-                let broker = &resource.resource_name;
-                return loggers::alter(listener, broker, changes, request.validate_only).await;
+                );
+                return Err((ErrorCode::InvalidRequest, why));
             }
-
-            let owner = owner(resource.resource_type, &resource.resource_name)?;
-            changes
-                .retain(|(name, change)| *change != ConfigChange::Reset || is_known(owner, name));
-
-            if let ConfigOwner::Group(group) = owner {
-                return alter_group(listener, call, group, changes, request.validate_only).await;
-            }
-
-            let cluster = &listener.broker.cluster;
-            let done = cluster
-                .alter_configs(owner, changes, request.validate_only)
-                .await;
-            done.map_err(errors::no_topic)
         };
-        let (error, why) = outcome(done.await);
 
-        let result = incremental_alter_configs_response::AlterConfigsResourceResponse::default()
-            .with_error_code(error)
-            .with_error_message(why)
-            .with_resource_type(resource.resource_type)
-            .with_resource_name(resource.resource_name);
-        call.push(&mut responses, result).await;
-    }
+        Ok((name, change))
+    });
+    let changes: Result<Vec<_>, KafkaError> = changes.collect();
+    let done = async {
+        listener.require(
+            call,
+            Operation::AlterConfigs,
+            acl_resource(resource.resource_type, &resource.resource_name),
+        )?;
 
-    IncrementalAlterConfigsResponse::default().with_responses(responses)
+        let mut changes = changes?;
+        if resource.resource_type == BROKER_LOGGER {
+            let broker = &resource.resource_name;
+            return loggers::alter(listener, broker, changes, validate_only).await;
+        }
+
+        let owner = owner(resource.resource_type, &resource.resource_name)?;
+        changes.retain(|(name, change)| *change != ConfigChange::Reset || is_known(owner, name));
+
+        if let ConfigOwner::Group(group) = owner {
+            return alter_group(listener, call, group, changes, validate_only).await;
+        }
+
+        let cluster = &listener.broker.cluster;
+        let done = cluster.alter_configs(owner, changes, validate_only).await;
+        done.map_err(errors::no_topic)
+    };
+    let (error, why) = outcome(done.await);
+
+    incremental_alter_configs_response::AlterConfigsResourceResponse::default()
+        .with_error_code(error)
+        .with_error_message(why)
+        .with_resource_type(resource.resource_type)
+        .with_resource_name(resource.resource_name)
 }
 
 async fn alter_group(

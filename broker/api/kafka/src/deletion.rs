@@ -4,6 +4,7 @@ use super::call::Call;
 use super::errors::{self, OK};
 use super::listener::ListenerState;
 use super::metadata;
+use super::request_lists::TopicSizes;
 use crate::limits;
 use raftline_kafka::error::ErrorCode;
 use raftline_kafka::kafka_protocol::messages::delete_records_response::{
@@ -32,45 +33,51 @@ pub(crate) async fn delete(
     );
     let deadline = listener.broker.clock.after(wait);
 
-    let mut topics = Vec::with_capacity(request.topics.len());
-    for topic in request.topics {
+    let slots = &listener.broker.lists;
+    let sizes = TopicSizes::of(&request.topics, |topic| {
+        (&topic.name, topic.partitions.len())
+    });
+
+    let items = request.topics.into_iter().flat_map(|topic| {
         let image = listener
             .require_topic(call, Operation::Delete, &topic.name)
             .map(|()| metadata::topic(listener, &topic.name));
-        let mut partitions = Vec::with_capacity(topic.partitions.len());
 
-        for wanted in topic.partitions {
-            let result = DeleteRecordsPartitionResult::default()
-                .with_partition_index(wanted.partition_index);
-            let place: (&str, i32) = (&topic.name, wanted.partition_index);
-            let deleted = async {
-                delete_from_partition(
-                    listener,
-                    image.clone()?.as_deref(),
-                    place,
-                    wanted.offset,
-                    deadline,
-                )
-                .await
-            };
+        topic.partitions.into_iter().map(move |wanted| {
+            let image = image.clone();
+            let name = topic.name.clone();
 
-            let result = match deleted.await {
-                Ok(low) => {
-                    let low = i64::try_from(low.0).unwrap_or(i64::MAX);
-                    result.with_error_code(OK).with_low_watermark(low)
+            slots.item((&topic.name, wanted.partition_index), async move {
+                let place: (&str, i32) = (&name, wanted.partition_index);
+                let deleted = async {
+                    delete_from_partition(
+                        listener,
+                        image?.as_deref(),
+                        place,
+                        wanted.offset,
+                        deadline,
+                    )
+                    .await
+                };
+
+                let result = DeleteRecordsPartitionResult::default()
+                    .with_partition_index(wanted.partition_index);
+                match deleted.await {
+                    Ok(low) => {
+                        let low = i64::try_from(low.0).unwrap_or(i64::MAX);
+                        result.with_error_code(OK).with_low_watermark(low)
+                    }
+                    Err(error) => result.with_error_code(error.code()).with_low_watermark(-1),
                 }
-                Err(error) => result.with_error_code(error.code()).with_low_watermark(-1),
-            };
-            call.push(&mut partitions, result).await;
-        }
+            })
+        })
+    });
 
-        topics.push(
-            DeleteRecordsTopicResult::default()
-                .with_name(topic.name)
-                .with_partitions(partitions),
-        );
-    }
-
+    let topics = sizes.group(call.push_all(slots, items).await, |name, partitions| {
+        DeleteRecordsTopicResult::default()
+            .with_name(name)
+            .with_partitions(partitions)
+    });
     DeleteRecordsResponse::default().with_topics(topics)
 }
 

@@ -445,21 +445,21 @@ pub(crate) async fn delete(
     call: &Call,
     request: DeleteGroupsRequest,
 ) -> DeleteGroupsResponse {
-    let mut results = Vec::with_capacity(request.groups_names.len());
+    let slots = &listener.broker.lists;
+    let items = request.groups_names.into_iter().map(|group| {
+        slots.item(group.clone(), async move {
+            let (error, cause) = delete_group(listener, call, &group).await;
+            // A message that is not encoded would take memory that the meter does not count.
+            let cause = cause.filter(|_| call.version() >= DELETION_CAUSES_FROM);
 
-    for group in request.groups_names {
-        let (error, cause) = delete_group(listener, call, &group).await;
-        // A message that is not encoded would take memory that the meter does not count.
-        let cause = cause.filter(|_| call.version() >= DELETION_CAUSES_FROM);
+            DeletableGroupResult::default()
+                .with_group_id(group)
+                .with_error_code(error)
+                .with_error_message(cause.map(text))
+        })
+    });
 
-        let result = DeletableGroupResult::default()
-            .with_group_id(group)
-            .with_error_code(error)
-            .with_error_message(cause.map(text));
-        call.push(&mut results, result).await;
-    }
-
-    DeleteGroupsResponse::default().with_results(results)
+    DeleteGroupsResponse::default().with_results(call.push_all(slots, items).await)
 }
 
 /// The first version of DeleteGroups whose response has error messages.

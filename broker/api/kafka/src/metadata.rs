@@ -62,7 +62,12 @@ pub(crate) async fn metadata(
 
     let mut topics = match request.topics {
         // Version 0 has no null list, so an empty list means all topics.
-        Some(topics) if !(topics.is_empty() && version == 0) => {
+        Some(mut topics) if !(topics.is_empty() && version == 0) => {
+            // An id wins over a name. Java's client sends an empty name with each id.
+            for topic in topics.iter_mut().filter(|topic| !topic.topic_id.is_nil()) {
+                topic.name = None;
+            }
+
             let topics = distinct(topics, |topic| topic.name.clone().ok_or(topic.topic_id));
             let image = broker.view.image();
             let known: Vec<_> = topics

@@ -5,6 +5,7 @@ use super::call::Call;
 use super::errors::{self, OK};
 use super::listener::ListenerState;
 use super::metadata;
+use super::request_lists::TopicSizes;
 use raftline_kafka::error::ErrorCode;
 use raftline_kafka::kafka_protocol::messages::list_offsets_request::ListOffsetsPartition;
 use raftline_kafka::kafka_protocol::messages::list_offsets_response::{
@@ -34,52 +35,63 @@ pub(crate) async fn list(
 ) -> ListOffsetsResponse {
     let reads_committed = request.isolation_level == 1;
     let version = call.version();
-    let mut topics = Vec::with_capacity(request.topics.len());
-    for topic in request.topics {
+    let slots = &listener.broker.lists;
+    let sizes = TopicSizes::of(&request.topics, |topic| {
+        (&topic.name, topic.partitions.len())
+    });
+
+    let items = request.topics.into_iter().flat_map(|topic| {
         let image = listener
             .require_topic(call, Operation::Describe, &topic.name)
             .map(|()| metadata::topic(listener, &topic.name));
-        let mut partitions = Vec::with_capacity(topic.partitions.len());
 
-        for wanted in topic.partitions {
-            let answer = ListOffsetsPartitionResponse::default()
-                .with_partition_index(wanted.partition_index);
-            let found = async {
-                list_partition_offset(
-                    listener,
-                    (version, reads_committed),
-                    image.clone()?.as_deref(),
-                    &wanted,
-                )
-                .await
-            };
+        topic.partitions.into_iter().map(move |wanted| {
+            let image = image.clone();
+            slots.item((&topic.name, wanted.partition_index), async move {
+                let found = async {
+                    list_partition_offset(
+                        listener,
+                        (version, reads_committed),
+                        image?.as_deref(),
+                        &wanted,
+                    )
+                    .await
+                };
+                listed_offset(version, wanted.partition_index, found.await)
+            })
+        })
+    });
 
-            let result = match found.await {
-                Ok(found) => answer
-                    .with_error_code(OK)
-                    .with_offset(found.offset.map_or(-1, wire))
-                    .with_timestamp(found.timestamp.map_or(-1, Timestamp::get))
-                    .with_leader_epoch(if version >= LEADER_EPOCH_FROM {
-                        found.epoch
-                    } else {
-                        -1
-                    }),
-                Err(error) => answer
-                    .with_error_code(error_for_version(version, error).code())
-                    .with_offset(-1)
-                    .with_timestamp(-1),
-            };
-            call.push(&mut partitions, result).await;
-        }
-
-        topics.push(
-            ListOffsetsTopicResponse::default()
-                .with_name(topic.name)
-                .with_partitions(partitions),
-        );
-    }
-
+    let topics = sizes.group(call.push_all(slots, items).await, |name, partitions| {
+        ListOffsetsTopicResponse::default()
+            .with_name(name)
+            .with_partitions(partitions)
+    });
     ListOffsetsResponse::default().with_topics(topics)
+}
+
+fn listed_offset(
+    version: i16,
+    index: i32,
+    found: Result<OffsetFound, ErrorCode>,
+) -> ListOffsetsPartitionResponse {
+    let answer = ListOffsetsPartitionResponse::default().with_partition_index(index);
+
+    match found {
+        Ok(found) => answer
+            .with_error_code(OK)
+            .with_offset(found.offset.map_or(-1, wire))
+            .with_timestamp(found.timestamp.map_or(-1, Timestamp::get))
+            .with_leader_epoch(if version >= LEADER_EPOCH_FROM {
+                found.epoch
+            } else {
+                -1
+            }),
+        Err(error) => answer
+            .with_error_code(error_for_version(version, error).code())
+            .with_offset(-1)
+            .with_timestamp(-1),
+    }
 }
 
 /// Handles OffsetForLeaderEpoch. It returns the end offset of an earlier leader's epoch, so that a consumer that read
@@ -89,36 +101,41 @@ pub(crate) async fn of_leader_epochs(
     call: &Call,
     request: OffsetForLeaderEpochRequest,
 ) -> OffsetForLeaderEpochResponse {
-    let mut topics = Vec::with_capacity(request.topics.len());
-    for topic in request.topics {
+    let slots = &listener.broker.lists;
+    let sizes = TopicSizes::of(&request.topics, |topic| {
+        (&topic.topic, topic.partitions.len())
+    });
+
+    let items = request.topics.into_iter().flat_map(|topic| {
         let image = listener
             .require_topic(call, Operation::Describe, &topic.topic)
             .map(|()| metadata::topic(listener, &topic.topic));
-        let mut partitions = Vec::with_capacity(topic.partitions.len());
 
-        for wanted in topic.partitions {
-            let answer = EpochEndOffset::default().with_partition(wanted.partition);
-            let found = async { end_of_epoch(listener, image.clone()?.as_deref(), &wanted).await };
-            let result = match found.await {
-                Ok(Some((epoch, offset))) => answer
-                    .with_leader_epoch(epoch)
-                    .with_end_offset(wire(offset)),
-                Ok(None) => answer.with_leader_epoch(-1).with_end_offset(-1),
-                Err(error) => answer
-                    .with_error_code(error.code())
-                    .with_leader_epoch(-1)
-                    .with_end_offset(-1),
-            };
-            call.push(&mut partitions, result).await;
-        }
+        topic.partitions.into_iter().map(move |wanted| {
+            let image = image.clone();
+            slots.item((&topic.topic, wanted.partition), async move {
+                let answer = EpochEndOffset::default().with_partition(wanted.partition);
+                let found = async { end_of_epoch(listener, image?.as_deref(), &wanted).await };
 
-        topics.push(
-            OffsetForLeaderTopicResult::default()
-                .with_topic(topic.topic)
-                .with_partitions(partitions),
-        );
-    }
+                match found.await {
+                    Ok(Some((epoch, offset))) => answer
+                        .with_leader_epoch(epoch)
+                        .with_end_offset(wire(offset)),
+                    Ok(None) => answer.with_leader_epoch(-1).with_end_offset(-1),
+                    Err(error) => answer
+                        .with_error_code(error.code())
+                        .with_leader_epoch(-1)
+                        .with_end_offset(-1),
+                }
+            })
+        })
+    });
 
+    let topics = sizes.group(call.push_all(slots, items).await, |name, partitions| {
+        OffsetForLeaderTopicResult::default()
+            .with_topic(name)
+            .with_partitions(partitions)
+    });
     OffsetForLeaderEpochResponse::default().with_topics(topics)
 }
 
@@ -133,11 +150,19 @@ async fn end_of_epoch(
         return Ok(None);
     };
 
-    let found = listener
-        .broker
-        .partitions
-        .end_of_term(record.group, Term(term))
-        .await;
+    // No record has epoch 0. Some clients commit it for an unknown epoch, and nothing that they read was truncated.
+    let partitions = &listener.broker.partitions;
+    let found = if term == 0 {
+        let latest = partitions.offset(record.group, OffsetQuery::Latest).await;
+        latest.map(|found| {
+            let (FoundOffset::End(end)
+            | FoundOffset::Record(end, _)
+            | FoundOffset::None { next: end }) = found?;
+            Ok(TermEnd::At(Term(0), end))
+        })
+    } else {
+        partitions.end_of_term(record.group, Term(term)).await
+    };
 
     // The leader may have changed while the request waited.
     metadata::check_epoch(listener, record, Some(wanted.current_leader_epoch))?;

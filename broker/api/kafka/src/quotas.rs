@@ -9,7 +9,7 @@ use raftline_kafka::kafka_protocol::messages::describe_client_quotas_response::{
 };
 use raftline_kafka::kafka_protocol::messages::{
     AlterClientQuotasRequest, AlterClientQuotasResponse, DescribeClientQuotasRequest,
-    DescribeClientQuotasResponse, alter_client_quotas_request,
+    DescribeClientQuotasResponse, alter_client_quotas_request, alter_client_quotas_response,
 };
 use raftline_kafka::unauthorized::quota_result;
 use raftline_proto::access::{AccessRecord, QuotaEntity, QuotaKind, QuotaRate};
@@ -104,38 +104,50 @@ pub(crate) async fn alter(
     call: &Call,
     request: AlterClientQuotasRequest,
 ) -> AlterClientQuotasResponse {
-    let mut results = Vec::with_capacity(request.entries.len());
-    for entry in request.entries {
-        let (error, why) = outcome(match changes(&entry) {
-            Err(why) => Err(invalid(why)),
-            Ok(_) if request.validate_only => Ok(()),
-            Ok(changes) => {
-                warn_of_mutation_rate(listener, &entry);
-                listener
-                    .broker
-                    .cluster
-                    .change_access(&call.context, &changes)
-                    .await
-                    .map_err(errors::controller_error)
-            }
-        });
+    let slots = &listener.broker.lists;
+    let items = request.entries.into_iter().map(|entry| {
+        let subject = entity_of(&entry).ok().map(|entity| entity.to_string());
+        slots.item(
+            subject,
+            alter_entity(listener, call, entry, request.validate_only),
+        )
+    });
 
-        let result = quota_result(entry)
-            .with_error_code(error)
-            .with_error_message(why);
-        call.push(&mut results, result).await;
-    }
+    AlterClientQuotasResponse::default().with_entries(call.push_all(slots, items).await)
+}
 
-    AlterClientQuotasResponse::default().with_entries(results)
+async fn alter_entity(
+    listener: &ListenerState,
+    call: &Call,
+    entry: alter_client_quotas_request::EntryData,
+    validate_only: bool,
+) -> alter_client_quotas_response::EntryData {
+    let (error, why) = outcome(match changes(&entry) {
+        Err(why) => Err(invalid(why)),
+        Ok(_) if validate_only => Ok(()),
+        Ok(changes) => {
+            warn_of_mutation_rate(listener, &entry);
+            listener
+                .broker
+                .cluster
+                .change_access(&call.context, &changes)
+                .await
+                .map_err(errors::controller_error)
+        }
+    });
+
+    quota_result(entry)
+        .with_error_code(error)
+        .with_error_message(why)
+}
+
+fn entity_of(entry: &alter_client_quotas_request::EntryData) -> Result<QuotaEntity, &'static str> {
+    let parts = entry.entity.iter();
+    QuotaEntity::from_parts(parts.map(|part| (&*part.entity_type, part.entity_name.as_deref())))
 }
 
 fn changes(entry: &alter_client_quotas_request::EntryData) -> Result<Vec<AccessRecord>, String> {
-    let entity = QuotaEntity::from_parts(
-        entry
-            .entity
-            .iter()
-            .map(|part| (&*part.entity_type, part.entity_name.as_deref())),
-    )?;
+    let entity = entity_of(entry)?;
 
     let mut changes: Vec<(QuotaKind, AccessRecord)> = Vec::new();
     for asked in &entry.ops {

@@ -4,6 +4,7 @@ use super::call::Call;
 use super::errors::{self, KafkaError, OK};
 use super::listener::{ListenerState, text};
 use super::metadata::{self, node_id};
+use super::request_lists::TopicSizes;
 use raftline_kafka::error::ErrorCode;
 use raftline_kafka::kafka_protocol::messages::alter_partition_reassignments_request::ReassignablePartition;
 use raftline_kafka::kafka_protocol::messages::alter_partition_reassignments_response::{
@@ -30,29 +31,33 @@ pub(crate) async fn alter(
     request: AlterPartitionReassignmentsRequest,
 ) -> AlterPartitionReassignmentsResponse {
     let may_change_count = request.allow_replication_factor_change;
-    let mut topics = Vec::with_capacity(request.topics.len());
-    for topic in request.topics {
-        let mut partitions = Vec::with_capacity(topic.partitions.len());
-        for partition in topic.partitions {
-            let answer = ReassignablePartitionResponse::default()
-                .with_partition_index(partition.partition_index);
-            let result =
-                match reassign(listener, call, &topic.name, partition, may_change_count).await {
+    let slots = &listener.broker.lists;
+    let sizes = TopicSizes::of(&request.topics, |topic| {
+        (&topic.name, topic.partitions.len())
+    });
+
+    let items = request.topics.into_iter().flat_map(|topic| {
+        topic.partitions.into_iter().map(move |partition| {
+            let name = topic.name.clone();
+            let index = partition.partition_index;
+
+            slots.item((&topic.name, index), async move {
+                let answer = ReassignablePartitionResponse::default().with_partition_index(index);
+                match reassign(listener, call, &name, partition, may_change_count).await {
                     Ok(()) => answer.with_error_code(OK).with_error_message(None),
                     Err((error, why)) => answer
                         .with_error_code(error.code())
                         .with_error_message(Some(text(why))),
-                };
-            call.push(&mut partitions, result).await;
-        }
+                }
+            })
+        })
+    });
 
-        topics.push(
-            ReassignableTopicResponse::default()
-                .with_name(topic.name)
-                .with_partitions(partitions),
-        );
-    }
-
+    let topics = sizes.group(call.push_all(slots, items).await, |name, partitions| {
+        ReassignableTopicResponse::default()
+            .with_name(name)
+            .with_partitions(partitions)
+    });
     AlterPartitionReassignmentsResponse::default()
         .with_allow_replication_factor_change(may_change_count)
         .with_error_code(OK)

@@ -1,5 +1,6 @@
-//! Measures the lists of a request, and removes repeated names from them.
+//! Measures the lists of a request, removes repeated names from them, and groups their results.
 
+use raftline_kafka::kafka_protocol::messages::TopicName;
 use raftline_kafka::messages::{self, Body};
 use raftline_kafka::request::Request;
 use raftline_kafka::topic_ids::has_offset_topic_ids;
@@ -65,4 +66,29 @@ pub(crate) fn distinct<T, K: Eq + Hash>(mut items: Vec<T>, key: impl Fn(&T) -> K
     let mut seen = HashSet::new();
     items.retain(|item| seen.insert(key(item)));
     items
+}
+
+/// The topics of a request and the number of partitions that each names, to group the partitions' results again.
+pub(crate) struct TopicSizes(Vec<(TopicName, usize)>);
+
+impl TopicSizes {
+    pub(crate) fn of<T>(topics: &[T], size: impl Fn(&T) -> (&TopicName, usize)) -> Self {
+        let sizes = topics.iter().map(size);
+        Self(sizes.map(|(name, count)| (name.clone(), count)).collect())
+    }
+
+    /// Builds each topic's response from its partitions' results, which must be in the order of the request.
+    pub(crate) fn group<R, T>(
+        self,
+        results: Vec<R>,
+        topic: impl Fn(TopicName, Vec<R>) -> T,
+    ) -> Vec<T> {
+        let mut results = results.into_iter();
+        let mut topics = Vec::with_capacity(self.0.len());
+
+        for (name, count) in self.0 {
+            topics.push(topic(name, results.by_ref().take(count).collect()));
+        }
+        topics
+    }
 }

@@ -5,6 +5,7 @@ use super::errors::{self, KafkaError, OK};
 use super::listener::{ListenerState, text};
 use super::metadata;
 use raftline_kafka::error::ErrorCode;
+use raftline_kafka::kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use raftline_kafka::kafka_protocol::messages::create_partitions_response::CreatePartitionsTopicResult;
 use raftline_kafka::kafka_protocol::messages::create_topics_request::CreatableTopic;
 use raftline_kafka::kafka_protocol::messages::create_topics_response::{
@@ -27,7 +28,7 @@ use raftline_shard::topic_configs::{CONFIG_KEYS, effective};
 use raftline_shard::types::{ControllerCommand, ControllerReply};
 use std::collections::{BTreeMap, HashMap};
 
-/// Handles CreateTopics, one topic at a time in request order.
+/// Handles CreateTopics.
 pub(crate) async fn create(
     listener: &ListenerState,
     call: &Call,
@@ -38,55 +39,63 @@ pub(crate) async fn create(
         *named.entry(topic.name.clone()).or_default() += 1;
     }
 
-    let mut results = Vec::with_capacity(request.topics.len());
-    for topic in request.topics {
-        let name = topic.name.clone();
-        let created = if named[&name] > 1 {
-            Err(refused(
-                ErrorCode::InvalidRequest,
-                "the topic appears in the request more than once",
-            ))
-        } else if let Err(Denial(why)) = listener
-            .broker
-            .admission
-            .require_create(&call.context, &name)
-        {
-            Err(refused(ErrorCode::TopicAuthorizationFailed, why))
-        } else {
-            create_one(
-                listener,
-                topic,
-                request.validate_only,
-                call.context.deadline,
-            )
-            .await
-        };
+    let slots = &listener.broker.lists;
+    let items = request.topics.into_iter().map(|topic| {
+        let is_repeated = named[&topic.name] > 1;
+        slots.item(
+            subject(&topic.name, request.validate_only),
+            creation_result(listener, call, topic, is_repeated, request.validate_only),
+        )
+    });
 
-        let is_told = call.version() < 5
-            || listener.broker.admission.may(
-                &call.context,
-                Operation::DescribeConfigs,
-                Resource::topic(&name),
-            );
-        let created = created.map(|result| {
-            if is_told {
-                result
-            } else {
-                without_configs(result)
-            }
-        });
+    CreateTopicsResponse::default().with_topics(call.push_all(slots, items).await)
+}
 
-        let result = created.unwrap_or_else(|(error, why)| {
-            CreatableTopicResult::default()
-                .with_error_code(error.code())
-                .with_error_message(Some(text(why)))
-                .with_num_partitions(-1)
-                .with_replication_factor(-1)
-        });
-        call.push(&mut results, result.with_name(name)).await;
+/// Returns the subject of a list's item. Validations share one: they wait for nothing, and must let other tasks run.
+fn subject(name: &TopicName, validate_only: bool) -> Option<TopicName> {
+    if validate_only {
+        None
+    } else {
+        Some(name.clone())
     }
+}
 
-    CreateTopicsResponse::default().with_topics(results)
+async fn creation_result(
+    listener: &ListenerState,
+    call: &Call,
+    topic: CreatableTopic,
+    is_repeated: bool,
+    validate_only: bool,
+) -> CreatableTopicResult {
+    let admission = &listener.broker.admission;
+    let name = topic.name.clone();
+    let created = if is_repeated {
+        Err(refused(
+            ErrorCode::InvalidRequest,
+            "the topic appears in the request more than once",
+        ))
+    } else if let Err(Denial(why)) = admission.require_create(&call.context, &name) {
+        Err(refused(ErrorCode::TopicAuthorizationFailed, why))
+    } else {
+        create_one(listener, topic, validate_only, call.context.deadline).await
+    };
+
+    let may_see_configs = call.version() < 5
+        || admission.may(
+            &call.context,
+            Operation::DescribeConfigs,
+            Resource::topic(&name),
+        );
+    let result = match created {
+        Ok(result) if may_see_configs => result,
+        Ok(result) => without_configs(result),
+        Err((error, why)) => CreatableTopicResult::default()
+            .with_error_code(error.code())
+            .with_error_message(Some(text(why)))
+            .with_num_partitions(-1)
+            .with_replication_factor(-1),
+    };
+    result.with_name(name)
 }
 
 /// Removes the configs from the result, for a client that may create the topic but not describe its configs (KIP-525).
@@ -279,93 +288,95 @@ pub(crate) async fn delete(
         request.topic_names.into_iter().map(named).collect()
     };
 
-    let mut results = Vec::with_capacity(topics.len());
-    for topic in topics {
-        let image = listener.broker.view.image();
-        let (found, id, unknown) = match &topic.name {
-            Some(name) => (
-                metadata::topic(listener, name),
-                None,
-                ErrorCode::UnknownTopicOrPartition,
-            ),
-            None => {
-                let id = TopicId(topic.topic_id.as_u128());
-                (
-                    image.topics.get(id).cloned(),
-                    Some(id),
-                    ErrorCode::UnknownTopicId,
-                )
-            }
-        };
+    let slots = &listener.broker.lists;
+    let items = topics.into_iter().map(|topic| {
+        let subject = (topic.name.clone(), topic.topic_id);
+        slots.item(subject, delete_one(listener, call, topic))
+    });
 
-        let named = found
-            .as_ref()
-            .map(|found| found.name.as_str())
-            .or(topic.name.as_ref().map(|name| name.as_str()));
-        if named.is_some_and(|name| {
-            listener
-                .broker
-                .admission
-                .require_delete(&call.context, name)
-                .is_err()
-        }) {
-            // Echo only the request's fields, so that a denial reveals neither an id's name nor a name's id.
-            let result = DeletableTopicResult::default()
-                .with_name(topic.name)
-                .with_topic_id(topic.topic_id)
-                .with_error_code(ErrorCode::TopicAuthorizationFailed.code());
-            call.push(&mut results, result).await;
-            continue;
+    DeleteTopicsResponse::default().with_responses(call.push_all(slots, items).await)
+}
+
+async fn delete_one(
+    listener: &ListenerState,
+    call: &Call,
+    topic: DeleteTopicState,
+) -> DeletableTopicResult {
+    let image = listener.broker.view.image();
+    let (found, id, unknown) = match &topic.name {
+        Some(name) => (
+            metadata::topic(listener, name),
+            None,
+            ErrorCode::UnknownTopicOrPartition,
+        ),
+        None => {
+            let id = TopicId(topic.topic_id.as_u128());
+            (
+                image.topics.get(id).cloned(),
+                Some(id),
+                ErrorCode::UnknownTopicId,
+            )
         }
+    };
 
-        let result = DeletableTopicResult::default()
-            .with_name(None)
-            .with_error_message(None)
-            .with_topic_id(
-                found
-                    .as_ref()
-                    .map_or(topic.topic_id, |found| metadata::uuid(found.id)),
-            );
-
-        let name = match (found, topic.name) {
-            (Some(found), _) => TopicName(text(found.name.as_str())),
-            // This broker's metadata may be behind, so let the controller decide.
-            (None, Some(name)) => name,
-            (None, None) => {
-                call.push(&mut results, result.with_error_code(unknown.code()))
-                    .await;
-                continue;
-            }
-        };
-
-        // The id prevents deleting a newer topic that has taken the name.
-        let deletion = ControllerCommand::DeleteTopic {
-            name: name.to_string(),
-            id,
-        };
-        let deleted = listener
+    let named = found
+        .as_ref()
+        .map(|found| found.name.as_str())
+        .or(topic.name.as_ref().map(|name| name.as_str()));
+    if named.is_some_and(|name| {
+        listener
             .broker
-            .cluster
-            .execute(deletion, call.context.deadline)
-            .await;
-
-        let result = result.with_name(Some(name));
-        let result = match deleted {
-            Ok(_) => result.with_error_code(OK),
-            Err(refused) => {
-                let code = match refused.reason {
-                    Reason::UnknownTopic => unknown,
-                    reason => errors::controller_code(reason),
-                };
-                result
-                    .with_error_code(code.code())
-                    .with_error_message(Some(text(refused.text)))
-            }
-        };
-        call.push(&mut results, result).await;
+            .admission
+            .require_delete(&call.context, name)
+            .is_err()
+    }) {
+        // Echo only the request's fields, so that a denial reveals neither an id's name nor a name's id.
+        return DeletableTopicResult::default()
+            .with_name(topic.name)
+            .with_topic_id(topic.topic_id)
+            .with_error_code(ErrorCode::TopicAuthorizationFailed.code());
     }
 
-    DeleteTopicsResponse::default().with_responses(results)
+    let result = DeletableTopicResult::default()
+        .with_name(None)
+        .with_error_message(None)
+        .with_topic_id(
+            found
+                .as_ref()
+                .map_or(topic.topic_id, |found| metadata::uuid(found.id)),
+        );
+
+    let name = match (found, topic.name) {
+        (Some(found), _) => TopicName(text(found.name.as_str())),
+        // This broker's metadata may be behind, so let the controller decide.
+        (None, Some(name)) => name,
+        (None, None) => return result.with_error_code(unknown.code()),
+    };
+
+    // The id prevents deleting a newer topic that has taken the name.
+    let deletion = ControllerCommand::DeleteTopic {
+        name: name.to_string(),
+        id,
+    };
+    let deleted = listener
+        .broker
+        .cluster
+        .execute(deletion, call.context.deadline)
+        .await;
+
+    let result = result.with_name(Some(name));
+    match deleted {
+        Ok(_) => result.with_error_code(OK),
+        Err(refused) => {
+            let code = match refused.reason {
+                Reason::UnknownTopic => unknown,
+                reason => errors::controller_code(reason),
+            };
+            result
+                .with_error_code(code.code())
+                .with_error_message(Some(text(refused.text)))
+        }
+    }
 }
 
 /// Handles CreatePartitions.
@@ -374,59 +385,68 @@ pub(crate) async fn add_partitions(
     call: &Call,
     request: CreatePartitionsRequest,
 ) -> CreatePartitionsResponse {
-    let mut results = Vec::with_capacity(request.topics.len());
-    for topic in request.topics {
-        let there = metadata::topic(listener, &topic.name).map(|image| image.partitions.len());
-        let count = u32::try_from(topic.count).unwrap_or(0);
-        let done = if let Err(denied) =
-            listener.require(call, Operation::Alter, Resource::topic(&topic.name))
-        {
-            Err(denied)
-        } else if there
-            .is_some_and(|there| usize::try_from(count).is_ok_and(|count| count <= there))
-        {
-            let there = there.unwrap_or_default();
-            let why = format!(
-                "the topic has {there} partitions, and the requested count of {} is not higher. \
+    let slots = &listener.broker.lists;
+    let items = request.topics.into_iter().map(|topic| {
+        slots.item(
+            subject(&topic.name, request.validate_only),
+            add_to_topic(listener, call, topic, request.validate_only),
+        )
+    });
+
+    CreatePartitionsResponse::default().with_results(call.push_all(slots, items).await)
+}
+
+async fn add_to_topic(
+    listener: &ListenerState,
+    call: &Call,
+    topic: CreatePartitionsTopic,
+    validate_only: bool,
+) -> CreatePartitionsTopicResult {
+    let there = metadata::topic(listener, &topic.name).map(|image| image.partitions.len());
+    let count = u32::try_from(topic.count).unwrap_or(0);
+    let done = if let Err(denied) =
+        listener.require(call, Operation::Alter, Resource::topic(&topic.name))
+    {
+        Err(denied)
+    } else if there.is_some_and(|there| usize::try_from(count).is_ok_and(|count| count <= there)) {
+        let there = there.unwrap_or_default();
+        let why = format!(
+            "the topic has {there} partitions, and the requested count of {} is not higher. \
                      Partitions can only be added",
-                topic.count
-            );
-            Err(refused(ErrorCode::InvalidPartitions, why))
-        } else {
-            let wanted = topic
-                .assignments
-                .into_iter()
-                .flatten()
-                .map(|partition| partition.broker_ids);
-            let name = topic.name.to_string();
-            let assignment = assigned(wanted);
-            let wants_places = !assignment.is_empty();
-            let more = ControllerCommand::AddPartitions {
-                name,
-                total: count,
-                assignment,
-            };
-
-            let cluster = &listener.broker.cluster;
-            let done = match request.validate_only {
-                true => {
-                    tokio::task::yield_now().await;
-                    cluster.validate(&more)
-                }
-                false => cluster.execute(more, call.context.deadline).await.map(drop),
-            };
-            done.map_err(|found| errors::placement(found, wants_places))
+            topic.count
+        );
+        Err(refused(ErrorCode::InvalidPartitions, why))
+    } else {
+        let wanted = topic
+            .assignments
+            .into_iter()
+            .flatten()
+            .map(|partition| partition.broker_ids);
+        let name = topic.name.to_string();
+        let assignment = assigned(wanted);
+        let wants_places = !assignment.is_empty();
+        let more = ControllerCommand::AddPartitions {
+            name,
+            total: count,
+            assignment,
         };
 
-        let result = CreatePartitionsTopicResult::default().with_name(topic.name);
-        let result = match done {
-            Ok(()) => result.with_error_code(OK),
-            Err((error, why)) => result
-                .with_error_code(error.code())
-                .with_error_message(Some(text(why))),
+        let cluster = &listener.broker.cluster;
+        let done = match validate_only {
+            true => {
+                tokio::task::yield_now().await;
+                cluster.validate(&more)
+            }
+            false => cluster.execute(more, call.context.deadline).await.map(drop),
         };
-        call.push(&mut results, result).await;
+        done.map_err(|found| errors::placement(found, wants_places))
+    };
+
+    let result = CreatePartitionsTopicResult::default().with_name(topic.name);
+    match done {
+        Ok(()) => result.with_error_code(OK),
+        Err((error, why)) => result
+            .with_error_code(error.code())
+            .with_error_message(Some(text(why))),
     }
-
-    CreatePartitionsResponse::default().with_results(results)
 }

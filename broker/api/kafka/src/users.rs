@@ -120,33 +120,46 @@ pub(crate) async fn alter(
         .await
         .map_err(errors::controller_error);
 
-    let mut results = Vec::new();
-    for (user, asked) in asked {
-        let done = async {
-            listener
-                .broker
-                .admission
-                .require_credential_change(&call.context, user)
-                .map_err(|denial| (ErrorCode::ClusterAuthorizationFailed, denial.0))?;
+    let slots = &listener.broker.lists;
+    let access = &access;
+    let items = asked.into_iter().map(|(user, asked)| {
+        let user = user.to_owned();
+        slots.item(user.clone(), async move {
+            alter_user(listener, call, access, &user, &asked).await
+        })
+    });
 
-            let changes = changes(&access.clone()?, user, &asked)?;
-            listener
-                .broker
-                .cluster
-                .change_access(&call.context, &changes)
-                .await
-                .map_err(errors::controller_error)
-        };
-        let (error, why) = outcome(done.await);
+    AlterUserScramCredentialsResponse::default().with_results(call.push_all(slots, items).await)
+}
 
-        let result = AlterUserScramCredentialsResult::default()
-            .with_user(text(user))
-            .with_error_code(error)
-            .with_error_message(why);
-        call.push(&mut results, result).await;
-    }
+async fn alter_user(
+    listener: &ListenerState,
+    call: &Call,
+    access: &Result<Access, KafkaError>,
+    user: &str,
+    asked: &[CredentialChange<'_>],
+) -> AlterUserScramCredentialsResult {
+    let done = async {
+        listener
+            .broker
+            .admission
+            .require_credential_change(&call.context, user)
+            .map_err(|denial| (ErrorCode::ClusterAuthorizationFailed, denial.0))?;
 
-    AlterUserScramCredentialsResponse::default().with_results(results)
+        let changes = changes(&access.clone()?, user, asked)?;
+        listener
+            .broker
+            .cluster
+            .change_access(&call.context, &changes)
+            .await
+            .map_err(errors::controller_error)
+    };
+    let (error, why) = outcome(done.await);
+
+    AlterUserScramCredentialsResult::default()
+        .with_user(text(user))
+        .with_error_code(error)
+        .with_error_message(why)
 }
 
 fn changes(

@@ -26,6 +26,7 @@ mod produce;
 mod reassignments;
 mod regex_subscriptions;
 mod replica_assignment;
+mod request_fields;
 mod resource_limits;
 mod samples;
 mod secure;
