@@ -14,7 +14,7 @@ const RUNS_MAX: u64 = 1000;
 #[test]
 fn a_short_campaign_upholds_every_property() {
     let seeds: Vec<u64> = (0..54).collect();
-    let hints = [61, 62, 83, 93, 97, 160, 167, 462, 684];
+    let hints = [80, 96, 99, 124, 184, 203, 211];
 
     must_pass(Workload::Standard, &seeds, &hints);
 }
