@@ -99,7 +99,7 @@ class Kubernetes:
                         pod.deleted.set()
                 self.publish_services([self.pods[uid] for uid in listed])
 
-    def publish_services(self, pods: list["Pod"]) -> None:
+    def publish_services(self, pods: list[Pod]) -> None:
         names = []
         for service in self.get(f"{CORE}/services")["items"]:
             spec, name = service["spec"], f"{service['metadata']['name']}.default.svc.cluster.local"
@@ -116,7 +116,7 @@ class Kubernetes:
                     self.node_ports[port["nodePort"]] = (pod.address, pod.port(port["targetPort"]))
         self.engine.set_hosts(names)
 
-    def pod(self, name: str) -> "Pod":
+    def pod(self, name: str) -> Pod:
         """Returns the latest pod with this name."""
         return [pod for pod in [*self.pods.values()] if pod.name == name][-1]
 

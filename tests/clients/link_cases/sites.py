@@ -194,7 +194,7 @@ class Link:
         if options is not None:
             target.ok(f"link create dr --source {source.bootstrap} {options}")
 
-    def reverse(self) -> "Link":
+    def reverse(self) -> Link:
         """Turns the link around after its cutover, and returns the new one."""
         self.target.ok(f"link reverse dr --to {self.source.address}")
         self.target.ok("link delete dr")

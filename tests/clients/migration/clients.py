@@ -33,7 +33,7 @@ class Record(NamedTuple):
     timestamp: tuple[int, int]
 
     @classmethod
-    def of(cls, message: Message) -> "Record":
+    def of(cls, message: Message) -> Record:
         assert not message.error(), message.error()
         return cls(message.partition(), message.offset(), message.key(), message.value(), message.headers(), message.timestamp())
 

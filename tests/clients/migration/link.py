@@ -19,7 +19,7 @@ class Link:
         self.name = name
 
     @classmethod
-    def create(cls, source: Cluster, target: Target, name: str, options: str = "", address: str | None = None) -> "Link":
+    def create(cls, source: Cluster, target: Target, name: str, options: str = "", address: str | None = None) -> Link:
         """Links the topics whose names start with the link's name."""
         link = cls(source, target, name)
         link.run(f"create --source {address or source.bootstrap} --topics {name}.* {options}")
