@@ -549,10 +549,10 @@ impl Admin {
                 if hint.is_none() {
                     tokio::time::sleep(backoff.next_delay().min(left)).await;
                     let seen = self.cluster.view().version;
-                    if let Err(tried) = self.cluster.refresh(seen, MissingTopic::Refuse).await {
-                        last_failure = format!("no broker answered. Tried {tried}");
+                    match self.cluster.refresh(seen, MissingTopic::Refuse).await {
+                        Ok(_) => self.check_partition_exists(&whom)?,
+                        Err(tried) => last_failure = format!("no broker answered. Tried {tried}"),
                     }
-                    self.check_partition_exists(&whom)?;
                 } else {
                     tokio::time::sleep(backoff.next_delay().min(left) / 4).await;
                 }

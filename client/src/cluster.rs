@@ -4,7 +4,7 @@ use crate::clock;
 use crate::config::{ClientConfig, MissingTopic};
 use crate::connection::{Connections, Purpose, Stub};
 use crate::error::{Attempts, ConnectError, ErrorCode, Refusal};
-use crate::limits::MESSAGE_BYTES_DEFAULT;
+use crate::limits::{MESSAGE_BYTES_DEFAULT, OFFSET_LOOKUPS_MAX};
 use crate::task::in_own_task;
 use crate::wire::Convert;
 use parking_lot::RwLock;
@@ -21,6 +21,8 @@ pub(crate) struct View {
     /// The number of metadata refreshes so far. If several callers find the same version outdated, only one of them
     /// refreshes the metadata.
     pub(crate) version: u64,
+    /// The number of topics that were in use when this metadata was requested. That set only grows.
+    requested_topics: usize,
     pub(crate) brokers: BTreeMap<NodeId, String>,
     /// The addresses of the brokers that the responding broker reported as down.
     pub(crate) down: BTreeSet<String>,
@@ -82,6 +84,8 @@ pub(crate) struct Cluster {
     /// A lock that is held during a metadata refresh. It guards the address of the broker that responded last, which
     /// the next refresh tries first.
     refreshing: tokio::sync::Mutex<Option<String>>,
+    /// The limit on the offset lookups of all group descriptions together.
+    pub(crate) range_lookups: tokio::sync::Semaphore,
 }
 
 impl Cluster {
@@ -102,6 +106,7 @@ impl Cluster {
             view: RwLock::default(),
             topics_in_use: RwLock::default(),
             refreshing: tokio::sync::Mutex::default(),
+            range_lookups: tokio::sync::Semaphore::new(OFFSET_LOOKUPS_MAX),
         })
     }
 
@@ -117,7 +122,7 @@ impl Cluster {
     }
 
     /// Refreshes the cached metadata from the first broker that responds. Returns immediately if the cache is already
-    /// newer than version `seen`.
+    /// newer than version `seen`, and covers every topic in use.
     pub(crate) async fn refresh(
         self: &Arc<Self>,
         seen: u64,
@@ -131,6 +136,7 @@ impl Cluster {
         seen: u64,
         missing: MissingTopic,
     ) -> Result<Arc<View>, Attempts> {
+        let needed_topics = self.topics_in_use.read().len();
         let mut preferred = self.refreshing.lock().await;
         // Sometimes try another broker first, in case the preferred one is partitioned from the cluster.
         if rand::random_ratio(1, 4) {
@@ -138,11 +144,12 @@ impl Cluster {
         }
 
         let view = self.view();
-        if view.version > seen {
+        if view.version > seen && view.requested_topics >= needed_topics {
             return Ok(view);
         }
 
         let topics: Vec<String> = self.topics_in_use.read().iter().cloned().collect();
+        let requested_topics = topics.len();
         // An empty list would request all topics. To get only the brokers, request a topic that cannot exist.
         let topics = if topics.is_empty() {
             vec![NO_TOPIC.to_owned()]
@@ -160,7 +167,10 @@ impl Cluster {
             .await?;
         *preferred = Some(address);
 
-        let next = Arc::new(merge(&view, reply));
+        let next = Arc::new(View {
+            requested_topics,
+            ..merge(&view, reply)
+        });
         *self.view.write() = next.clone();
         Ok(next)
     }

@@ -51,10 +51,10 @@ pub(crate) const OVERVIEW_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long `Admin::describe_group` waits for a partition's start and end offsets before it omits them.
 pub(crate) const OFFSET_LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The number of concurrent offset lookups.
-pub(crate) const OFFSET_LOOKUPS_MAX: usize = 16;
+/// The number of concurrent offset lookups: a little below the 256 calls that a broker allows on one connection.
+pub(crate) const OFFSET_LOOKUPS_MAX: usize = 240;
 
-/// The brokers' limit on partitions in one offset commit or fetch.
+/// The most partitions in one offset commit or fetch. It keeps a request within the size limit of a gRPC message.
 pub(crate) const OFFSETS_PER_REQUEST: usize = 10_000;
 
 /// How long a group member retries one heartbeat or commit before checking whether its session has expired.

@@ -152,6 +152,12 @@ impl Admin {
         &self,
         partitions: impl Iterator<Item = TopicPartition>,
     ) -> Vec<(TopicPartition, (Offset, Offset))> {
+        // One refresh of the metadata then finds all leaders.
+        let partitions: Vec<_> = partitions.collect();
+        for partition in &partitions {
+            self.cluster.track_topic(&partition.topic);
+        }
+
         let mut ranges = Vec::new();
         let mut asked: JoinSet<Option<(TopicPartition, (Offset, Offset))>> = JoinSet::new();
         for partition in partitions {
@@ -161,6 +167,8 @@ impl Admin {
 
             let admin = self.clone();
             asked.spawn(async move {
+                // The short timeout must not count the wait for the lookups of other groups.
+                let _turn = admin.cluster.range_lookups.acquire().await;
                 let of = |at| {
                     admin.offset_within(
                         OFFSET_LOOKUP_TIMEOUT,

@@ -4,14 +4,13 @@ use super::{Admin, Recipient};
 use crate::clock;
 use crate::cluster::time_left;
 use crate::descriptions::{ConfigEntry, TopicDescription, TopicInfo};
-use crate::error::AdminError;
-#[cfg(doc)]
-use crate::error::ErrorCode;
+use crate::error::{AdminError, ErrorCode};
 use crate::record::TopicPartition;
 use crate::wire::Convert;
 use raftline_proto::api;
 use raftline_proto::ids::Offset;
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// A topic to create. A partition or replica count of zero selects the cluster's default.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -80,7 +79,13 @@ impl Admin {
         let question = format!("delete topic `{name}`");
         let deadline = clock::monotonic() + self.cluster.config.request_timeout;
 
-        self.request(&question, Recipient::Controller, |mut stub| {
+        let lookup = self.cluster.fetch_metadata(vec![name.to_owned()]);
+        let lookup = tokio::time::timeout(self.cluster.config.request_timeout / 10, lookup).await;
+        let existed = matches!(lookup, Ok(Ok(reply)) if reply.topics.iter().any(|topic| topic.error.is_none()));
+
+        let attempts = AtomicUsize::new(0);
+        let deletion = self.request(&question, Recipient::Controller, |mut stub| {
+            attempts.fetch_add(1, Ordering::Relaxed);
             let mut request = tonic::Request::new(api::DeleteTopicRequest {
                 name: name.to_owned(),
                 id: String::new(),
@@ -89,9 +94,19 @@ impl Admin {
             // The broker waits for the topic's last backup, and must name the cause before the timeout.
             request.set_timeout(time_left(deadline).unwrap_or_default());
             async move { stub.delete_topic(request).await }
-        })
-        .await?;
-        Ok(())
+        });
+
+        match deletion.await {
+            // An earlier attempt deleted the topic, and its response was lost.
+            Err(error)
+                if error.code() == Some(ErrorCode::UnknownTopicOrPartition)
+                    && existed
+                    && attempts.load(Ordering::Relaxed) > 1 =>
+            {
+                Ok(())
+            }
+            result => result.map(drop),
+        }
     }
 
     /// Sets some configs of a topic and resets others to their defaults.

@@ -181,7 +181,7 @@ async fn admin_requests_reach_the_controller_or_leader() {
     );
 
     let error = admin
-        .delete_topic("new")
+        .delete_topic("")
         .await
         .expect_err("malformed calls are not repeated");
     assert!(matches!(error, AdminError::Refused(_)), "{error}");

@@ -1,6 +1,7 @@
 //! Tests of the client against a mock broker.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod admin;
 mod conditional;
 mod consumer;
 mod mock;

@@ -103,6 +103,10 @@ impl Mock {
             .send_modify(|paused| paused.extend([node]));
     }
 
+    pub fn resume_all(&self) {
+        self.shared.paused.send_modify(|paused| paused.clear());
+    }
+
     /// Stops a node's server.
     pub fn stop(&self, node: u32) {
         self.stops.lock()[node as usize - 1].take();

@@ -184,6 +184,24 @@ impl Broker for Node {
         }))
     }
 
+    /// Deletes the topic, but loses the response. An empty name is malformed.
+    async fn delete_topic(&self, request: Request<DeleteTopicRequest>) -> Answer<AdminReply> {
+        let name = request.into_inner().name;
+        if name.is_empty() {
+            return Err(Status::invalid_argument("the name is empty"));
+        }
+
+        if self.shared.state.lock().topics.remove(&name).is_some() {
+            return Err(Status::unavailable("the mock lost the response"));
+        }
+
+        let error = Some(error(
+            api::ErrorCode::UnknownTopicOrPartition,
+            "no such topic",
+        ));
+        Ok(Response::new(AdminReply { error }))
+    }
+
     async fn create_topic(&self, request: Request<CreateTopicRequest>) -> Answer<CreateTopicReply> {
         self.shared.awake(self.node).await;
         let request = request.into_inner();
@@ -212,10 +230,6 @@ impl Broker for Node {
             partitions: request.partitions,
             ..CreateTopicReply::default()
         }))
-    }
-
-    async fn delete_topic(&self, _: Request<DeleteTopicRequest>) -> Answer<AdminReply> {
-        Err(Status::invalid_argument("the mock deletes nothing"))
     }
 
     async fn alter_topic(&self, _: Request<AlterTopicRequest>) -> Answer<AdminReply> {
