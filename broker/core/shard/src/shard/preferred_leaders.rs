@@ -4,12 +4,14 @@
 //! The current leader starts the transfer, under these rules:
 //!
 //! 1. The preferred leader's broker has been healthy for a while, so that a broker that keeps failing gets no
-//!    leaderships.
+//!    leaderships. A group coordinator waits twice as long. Its move restarts the members' session timeouts, so an
+//!    earlier one would prolong a rebalance that waits for a member which was lost together with the broker.
 //! 2. The preferred replica is in sync. A transfer to a lagging or offline replica would block produce requests for
 //!    nothing. Its state machine, if it has one, must be running.
 //! 3. Only a few partitions transfer at a time, because clients must discover each new leader.
 //! 4. A failed transfer is retried with bounded exponential backoff.
 
+use crate::controller::internal_topics::GROUPS;
 use crate::limits::{PREFERRED_AT_ONCE, PREFERRED_CHECKS_PER_WAIT};
 use crate::shard::Shard;
 use crate::types::Effect;
@@ -110,7 +112,9 @@ impl Shard {
             };
 
             let tried = self.preferred_transfers.tried.get(&id).copied();
-            let ready = tried.map_or(since + after, |(at, _)| at.max(since + after));
+            let waits = if self.is_group_coordinator(id) { 2 } else { 1 };
+            let trusted = since + after * waits;
+            let ready = tried.map_or(trusted, |(at, _)| at.max(trusted));
             if ready > now.monotonic {
                 self.preferred_transfers.check_by(ready);
                 continue;
@@ -133,6 +137,12 @@ impl Shard {
                     .insert(id, (now.monotonic + wait, wait));
             }
         }
+    }
+
+    fn is_group_coordinator(&self, id: GroupId) -> bool {
+        let partition = self.groups.get(&id).and_then(|it| it.kind.partition());
+        let topic = partition.and_then(|(topic, _)| self.image.topics.get(topic));
+        topic.is_some_and(|topic| topic.name == GROUPS.name)
     }
 }
 

@@ -4,6 +4,7 @@ use crate::conversations::world::{End, N1, N2, N3, World};
 use core::time::Duration;
 use raftline_proto::balancer::BalancerState;
 use raftline_proto::ids::{GroupId, Incarnation, NodeId, PartitionIndex};
+use raftline_shard::controller::internal_topics::GROUPS;
 use raftline_shard::types::{BalancerCommand, ControllerCommand, Event, FailureCause, Pinning};
 use std::collections::BTreeMap;
 
@@ -51,6 +52,31 @@ fn leaders_are_spread_again_after_a_rolling_restart() {
     world.run_for(AFTER + Duration::from_secs(10));
     assert_eq!(led(&mut world, &groups), [10, 10, 10]);
     world.assert_no_alarms();
+}
+
+#[test]
+fn a_group_coordinator_returns_only_after_a_lost_member_has_timed_out() {
+    let mut world = World::registered();
+    let configs = GROUPS.configs();
+    let configs: Vec<_> = configs
+        .iter()
+        .map(|(name, value)| (&**name, &**value))
+        .collect();
+    let command = world.topic(GROUPS.name, Some(3), &configs);
+    world.command(command).expect("created");
+    let groups = [0, 1, 2].map(|partition| world.group(GROUPS.name, partition));
+    assert_eq!(led(&mut world, &groups), [1, 1, 1]);
+
+    world.end(N3, End::Killed);
+    assert_eq!(led(&mut world, &groups)[2], 0);
+    world.start(N3);
+
+    let default_session_timeout = Duration::from_secs(45);
+    world.run_for(default_session_timeout + Duration::from_secs(5));
+    assert_eq!(led(&mut world, &groups)[2], 0);
+
+    world.run_for(AFTER);
+    assert_eq!(led(&mut world, &groups), [1, 1, 1]);
 }
 
 /// Creates a topic of 90 partitions while node 3 is down, so that node 3 is every partition's last replica.
