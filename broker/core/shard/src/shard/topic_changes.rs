@@ -46,15 +46,17 @@ impl Shard {
         let changes = &self.image.topic_changes;
         let mut before = core::mem::take(&mut self.confirmations.waiting);
 
-        for change in changes.iter() {
-            // Some broker lacks this change. After a restart with older metadata, this one would vote for it.
-            if change.stage == ChangeStage::InForce && change.index > self.confirmations.saved {
-                self.confirmations.saved = change.index;
-                effects.push(Effect::Followed {
-                    through: change.index,
-                });
-            }
+        // Some broker lacks these changes. After a restart with older metadata, this one would vote for it. Each effect
+        // costs an fsync, so only the last change is saved.
+        let in_force = changes.iter().filter(|it| it.stage == ChangeStage::InForce);
+        if let Some(through) = in_force.map(|change| change.index).max()
+            && through > self.confirmations.saved
+        {
+            self.confirmations.saved = through;
+            effects.push(Effect::Followed { through });
+        }
 
+        for change in changes.iter() {
             if change.stage != ChangeStage::Pending || change.is_deletion() {
                 continue;
             }
