@@ -87,6 +87,13 @@ impl<D: Disk> SyncRound<D> {
             + u64::from(self.state.is_some())
     }
 
+    /// Returns the number of logs whose directory the batch fsyncs.
+    #[must_use]
+    pub fn changed_directories(&self) -> usize {
+        let changed = self.logs.iter().filter(|(_, log)| !log.dirs().is_empty());
+        changed.count()
+    }
+
     /// Returns true if the batch consists of a single fsync, so that a second thread cannot speed it up.
     #[must_use]
     pub fn is_one_sync(&self) -> bool {

@@ -16,12 +16,20 @@ use raftline_executor::SyncRound;
 /// The most threads that fsync journals. The broker's budget of fsyncs keeps about ten busy on a disk that takes 10 ms.
 const JOURNAL_THREADS_MAX: usize = 32;
 
+/// The most threads that fsync the new segments of many logs. They write little, and mostly wait for the disk.
+const DIRECTORY_THREADS_MAX: usize = 64;
+
+/// A round uses those threads if it has new segments of at least this many logs.
+const MANY_DIRECTORIES: usize = 32;
+
 /// The fsync threads that a broker's shards share. A log has at most one fsync of its own files in flight, and a
 /// journal a few, which bounds the queue.
 pub struct SyncPool<D: Disk> {
     threads: ThreadPool<SyncJob<D>>,
     /// The threads for overlapping fsyncs of journals, which must not wait behind large appends.
     journal_threads: ThreadPool<SyncJob<D>>,
+    /// The threads for rounds that follow a request for many partitions, such as their creation.
+    directory_threads: ThreadPool<SyncJob<D>>,
     done: Arc<RoundDone<D>>,
 }
 
@@ -42,23 +50,27 @@ impl<D: Disk> SyncPool<D> {
         Ok(Self {
             threads: start("sync", threads)?,
             journal_threads: start("journal", JOURNAL_THREADS_MAX)?,
+            directory_threads: start("sync-dirs", DIRECTORY_THREADS_MAX)?,
             done,
         })
     }
 
     /// Queues a shard's batch of fsyncs without blocking.
     pub fn submit(&self, shard: usize, round: SyncRound<D>) {
-        let parts = round.split(self.threads.threads_max());
+        let threads = if round.journaled() > 0 && round.is_one_sync() {
+            &self.journal_threads
+        } else if round.changed_directories() >= MANY_DIRECTORIES {
+            &self.directory_threads
+        } else {
+            &self.threads
+        };
+
+        let parts = round.split(threads.threads_max());
         if parts.is_empty() {
             (self.done)(shard, round, Ok(()));
             return;
         }
 
-        let threads = if round.journaled() > 0 && round.is_one_sync() {
-            &self.journal_threads
-        } else {
-            &self.threads
-        };
         let flight = Arc::new(RoundUnderWay {
             shard,
             parts_left: AtomicUsize::new(parts.len()),
@@ -76,6 +88,7 @@ impl<D: Disk> SyncPool<D> {
     pub fn stop(self) {
         self.threads.stop(Queued::Finish);
         self.journal_threads.stop(Queued::Finish);
+        self.directory_threads.stop(Queued::Finish);
     }
 }
 
