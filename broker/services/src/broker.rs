@@ -61,7 +61,7 @@ pub struct Broker {
     pub group_router: Arc<GroupRouter>,
     pub groups: Arc<GroupCoordinators>,
     pub leadership: LeaderTransfers,
-    pub lists: ListSlots,
+    pub lists: Arc<ListSlots>,
     pub liveness: Arc<BrokerLiveness>,
     pub machines: MachineRegistry,
     pub partitions: Arc<Partitions>,
@@ -131,7 +131,10 @@ impl Broker {
 
         let budgets = Arc::new(Budgets::new(options.budgets));
         let forwarder = Arc::new(Forwarder::new(node));
-        let cluster = Arc::new(Cluster::new(node, &forwarder, options.new_topics));
+        let mut machines = MachineRegistry::new(EngineHandles::of(node), node.stop.clone());
+        let router = Arc::new(MachineRouter::new(node, &forwarder));
+        let cluster =
+            Cluster::new(node, &forwarder, &router, options.new_topics).routed(&mut machines);
         let schemas = Arc::new(SchemaRegistry::new(
             Arc::clone(&cluster),
             Arc::clone(&node.view),
@@ -140,8 +143,6 @@ impl Broker {
 
         let tiering = Arc::new(Tiering::new(node, options.bucket, &options.settings));
         let partitions = Arc::new(Partitions::new(node, &tiering));
-        let mut machines = MachineRegistry::new(EngineHandles::of(node), node.stop.clone());
-        let router = Arc::new(MachineRouter::new(node, &forwarder));
         let groups = Arc::new(GroupCoordinators::new(options.groups, &mut machines));
 
         let tables = Arc::new(Tables::new(
@@ -162,6 +163,7 @@ impl Broker {
         let applications =
             Applications::new(options.applications, &mut machines, &router, &admission);
         let group_router = || GroupRouter::new(node, &forwarder, &router, &cluster, &groups);
+        let lists = Arc::default();
         let shares = ShareGroups::new(
             node,
             (&mut machines, &router),
@@ -169,6 +171,7 @@ impl Broker {
             &cluster,
             &partitions,
             group_router(),
+            &lists,
         );
 
         let replicas = Arc::new(ReplicaQueries::new(node, &forwarder));
@@ -186,7 +189,7 @@ impl Broker {
             batches,
             group_router: Arc::new(group_router()),
             leadership: LeaderTransfers::new(node, &forwarder),
-            lists: ListSlots::default(),
+            lists,
             admission,
             applications,
             audit,

@@ -3,6 +3,7 @@
 
 pub mod access;
 pub mod configs;
+mod forwarded_commands;
 mod producer_ids;
 mod topic_options;
 
@@ -12,6 +13,8 @@ use super::admission::{Admission, Denied};
 use super::audit::{self, changes};
 use super::forward::{Forwarder, LeaderRoute};
 use super::local_node::LocalNode;
+use super::machines::registry::MachineRegistry;
+use super::machines::router::MachineRouter;
 use super::request::RequestContext;
 use crate::limits;
 use futures_util::FutureExt as _;
@@ -22,6 +25,7 @@ use raftline_common::log_limit::LogLimit;
 use raftline_engine::threads::controller::LocalController;
 use raftline_engine::view::NodeView;
 use raftline_identity::Identity;
+use raftline_peer::machine_stream::CallKind;
 use raftline_proto::ids::{GroupId, NodeId, TopicId};
 use raftline_proto::time::Monotonic;
 use raftline_shard::config::TopicDefaults;
@@ -83,6 +87,7 @@ pub struct Cluster {
     clock: Clock,
     local_controller: LocalController,
     forwarder: Arc<Forwarder>,
+    router: Arc<MachineRouter>,
     new_topics: NewTopicDefaults,
     producer_ids: ProducerIds,
     /// A rate limit for warnings about a failure to create an internal topic, because every request that needs the
@@ -96,6 +101,7 @@ impl Cluster {
     pub(crate) fn new(
         node: &LocalNode,
         forwarder: &Arc<Forwarder>,
+        router: &Arc<MachineRouter>,
         new_topics: NewTopicDefaults,
     ) -> Self {
         topic_options::log_capped_options(&new_topics);
@@ -112,12 +118,18 @@ impl Cluster {
                 brokers,
             ),
             forwarder: Arc::clone(forwarder),
+            router: Arc::clone(router),
             new_topics,
             producer_ids: ProducerIds::default(),
             internal_topic_lines: LogLimit::once_in(limits::REPEATED_LOG_INTERVAL),
             deletion_hook: OnceLock::new(),
             stop: node.stop.clone(),
         }
+    }
+
+    /// Lets other brokers forward their commands to this service.
+    pub(crate) fn routed(self, registry: &mut MachineRegistry) -> Arc<Self> {
+        registry.route(CallKind::CONTROLLER, self, Self::answer_forwarded)
     }
 
     pub const fn new_topics(&self) -> NewTopicDefaults {
@@ -192,8 +204,17 @@ impl Cluster {
             // Retry only if the command was not executed, or is safe to repeat.
             let again = |refused: &Refused| match refused.reason {
                 Reason::NotLeader | Reason::Busy => true,
-                Reason::OutcomeUnknown if matches!(command, ControllerCommand::Link(_)) => true,
-                Reason::OutcomeUnknown => command == ControllerCommand::ConfirmMetadata,
+                Reason::OutcomeUnknown => {
+                    matches!(
+                        command,
+                        ControllerCommand::Link(_)
+                        | ControllerCommand::ConfirmMetadata
+                        // The controller recognises a repetition by the topic's id. A client's retry would have a new
+                        // id, and find that the topic exists.
+                        | ControllerCommand::CreateTopic { .. }
+                        | ControllerCommand::AddPartitions { .. }
+                    ) && !self.awaits_deletion(&command)
+                }
                 _ => false,
             };
             if !decided.as_ref().is_err_and(again)
@@ -210,6 +231,11 @@ impl Cluster {
             self.wait_until(|| self.is_visible(&command)).await;
         }
         decided
+    }
+
+    /// Returns whether the command would create a topic whose name is not free yet, because its deletion is pending.
+    fn awaits_deletion(&self, command: &ControllerCommand) -> bool {
+        matches!(command, ControllerCommand::CreateTopic { name, .. } if self.view.image().topic_changes.is_deleting(name))
     }
 
     /// Executes a command only if this broker is the controller, and retries briefly while it is busy. The caller
@@ -236,6 +262,9 @@ impl Cluster {
 
         let (node, leader) = match self.forwarder.leader(GroupId::COORDINATOR, at_most).await? {
             LeaderRoute::Here => return self.local_controller.execute(command).await,
+            LeaderRoute::There(node, _) if self.is_streamed(&command) => {
+                return self.stream_command(node, command).await;
+            }
             LeaderRoute::There(node, leader) => (node, leader),
         };
 
@@ -706,11 +735,9 @@ pub(crate) mod tests {
             },
         );
 
-        Cluster::new(
-            &node,
-            &Arc::new(Forwarder::new(&node)),
-            testing::new_topics(),
-        )
+        let forwarder = Arc::new(Forwarder::new(&node));
+        let router = Arc::new(MachineRouter::new(&node, &forwarder));
+        Cluster::new(&node, &forwarder, &router, testing::new_topics())
     }
 
     fn change() -> ControllerCommand {
@@ -742,6 +769,14 @@ pub(crate) mod tests {
             (change(), ControllerError::Busy),
             (
                 ControllerCommand::ConfirmMetadata,
+                ControllerError::OutcomeUnknown,
+            ),
+            (
+                ControllerCommand::AddPartitions {
+                    name: "t".to_owned(),
+                    total: 2,
+                    assignment: Vec::new(),
+                },
                 ControllerError::OutcomeUnknown,
             ),
         ] {

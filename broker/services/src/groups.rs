@@ -4,6 +4,7 @@
 //! `router` reaches the coordinators on other brokers.
 
 mod commit_counts;
+mod reader;
 pub mod router;
 #[cfg(test)]
 mod tests;
@@ -29,6 +30,7 @@ use raftline_shard::image::TopicImage;
 use std::sync::Arc;
 use tokio::sync::Semaphore;
 
+pub use reader::GroupReader;
 pub use router::{CoordinatorAnswer, no_group_coordinator};
 
 /// The service that runs this broker's group coordinators.

@@ -372,8 +372,11 @@ pub const DECISIONS_MAX: usize = 100_000;
 /// The maximum distinct sets of users' groups in the cached authorisation decisions. A set takes up to 18 KiB.
 pub const DECISION_GROUP_SETS_MAX: usize = 1024;
 
+/// The feature level from which the controller takes commands on the stream of machine calls.
+pub(crate) const STREAMED_COMMANDS_LEVEL: u32 = 18;
+
 /// The most items of one request's list that are in progress together.
-pub(crate) const LIST_ITEMS_AT_ONCE: usize = 256;
+pub(crate) const LIST_ITEMS_AT_ONCE: usize = 512;
 
 /// The most such items of all requests, besides each request's first. It leaves half of the controller's queue, and
 /// most of a shard's inbox, to other requests.

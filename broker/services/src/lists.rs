@@ -1,9 +1,9 @@
 //! Handles the items of a request's list concurrently, so that they share their round trips and fsyncs.
 
 use crate::limits::{LIST_ITEMS_AT_ONCE, LIST_SLOTS};
-use futures_util::StreamExt as _;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesOrdered;
+use futures_util::{FutureExt as _, StreamExt as _};
 use std::collections::HashSet;
 use std::hash::{BuildHasher, Hash, RandomState};
 use std::iter::Peekable;
@@ -51,7 +51,7 @@ impl Default for ListSlots {
 
 impl ListSlots {
     /// Prepares an item. It starts only after the earlier items with an equal `subject`, such as the same partition.
-    /// Its result must be small, because it waits for the earlier results outside every memory budget.
+    /// Its result waits for the earlier results, so the memory of a large one must be [reserved](ListItem::then).
     pub fn item<'a, R>(
         &self,
         subject: impl Hash,
@@ -78,6 +78,20 @@ impl ListSlots {
     }
 }
 
+impl<'a, R: Send + 'a> ListItem<'a, R> {
+    /// Adds a step that runs as soon as the item's work is done.
+    #[must_use]
+    pub fn then<F>(self, step: impl FnOnce(R) -> F + Send + 'a) -> Self
+    where
+        F: Future<Output = R> + Send + 'a,
+    {
+        Self {
+            subject: self.subject,
+            work: Box::pin(self.work.then(step)),
+        }
+    }
+}
+
 impl<'a, R: Send + 'a> ListResults<'a, R> {
     /// Returns the next result, in the order of the items.
     pub async fn next(&mut self) -> Option<R> {
@@ -86,6 +100,15 @@ impl<'a, R: Send + 'a> ListResults<'a, R> {
         let finished = self.running.next().await?;
         self.subjects.remove(&finished.subject);
         Some(finished.result)
+    }
+
+    /// Returns all results, in the order of the items.
+    pub async fn collect(mut self) -> Vec<R> {
+        let mut results = Vec::new();
+        while let Some(result) = self.next().await {
+            results.push(result);
+        }
+        results
     }
 
     fn start_items(&mut self) {
@@ -119,7 +142,6 @@ impl<'a, R: Send + 'a> ListResults<'a, R> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use futures_util::FutureExt as _;
     use std::future::pending;
     use std::sync::atomic::{AtomicUsize, Ordering};
 

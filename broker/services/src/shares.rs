@@ -14,7 +14,7 @@ mod session;
 mod workers;
 
 pub use configs::GroupConfigError;
-pub use groups::{PartitionStatus, ShareMembership};
+pub use groups::{GroupSizes, PartitionStatus, ShareMembership};
 pub use raftline_coordinators::shares::queue::{
     Acknowledgement, AcquireLimits, AcquiredRange, Acquisition, Verdict,
 };
@@ -30,6 +30,7 @@ use super::machines::threads::Pool;
 use super::machines::{EngineHandles, MachineKind, Machines, NotSubmitted};
 use super::partitions::Partitions;
 use crate::limits::{DESCRIPTIONS_AT_ONCE, SHARE_REQUEST_TIMEOUT, SHARE_WARNING_INTERVAL};
+use crate::lists::ListSlots;
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use queues::Queues;
@@ -68,6 +69,7 @@ pub struct ShareGroups {
     cluster: Arc<Cluster>,
     partitions: Arc<Partitions>,
     consumer_groups: GroupRouter,
+    lists: Arc<ListSlots>,
     queues: Queues,
     workers: workers::Workers,
     /// The limit on large answers that are being built.
@@ -90,6 +92,7 @@ impl ShareGroups {
         cluster: &Arc<Cluster>,
         partitions: &Arc<Partitions>,
         consumer_groups: GroupRouter,
+        lists: &Arc<ListSlots>,
     ) -> Arc<Self> {
         let kind = MachineKind {
             name: "share coordinator",
@@ -110,9 +113,12 @@ impl ShareGroups {
             cluster: Arc::clone(cluster),
             partitions: Arc::clone(partitions),
             consumer_groups,
+            lists: Arc::clone(lists),
             queues: Queues::default(),
             workers: workers::Workers::default(),
-            descriptions: Semaphore::new(DESCRIPTIONS_AT_ONCE),
+            descriptions: Semaphore::new(
+                DESCRIPTIONS_AT_ONCE * groups::DESCRIPTION_WEIGHT as usize,
+            ),
             sessions: AtomicU64::new(0),
             warnings: KeyedLogLimit::new(SHARE_WARNING_INTERVAL),
             stop: node.stop.clone(),

@@ -39,9 +39,6 @@ pub(crate) const QUEUE_ACKNOWLEDGEMENTS_WAITING_MAX: usize = 16;
 /// The most partitions in one fetch of a queue consumer.
 pub(crate) const QUEUE_FETCH_PARTITIONS_MAX: usize = 20_000;
 
-/// The maximum topics named in one metadata request.
-pub const METADATA_TOPICS_MAX: usize = 1000;
-
 /// The longest that the coordinator may delay its response to a consumer group heartbeat. It is below
 /// `FORWARD_TIMEOUT`, because the heartbeat may have been forwarded to a coordinator on another broker.
 pub const HEARTBEAT_HOLD_MAX: Duration = Duration::from_secs(5);

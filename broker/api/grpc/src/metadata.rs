@@ -3,13 +3,12 @@
 
 use super::consistency::await_consistency;
 use super::{Broker, errors, find_topic};
-use crate::limits;
 use raftline_admin::inspection::metadata;
 use raftline_admin::table::Call;
 use raftline_proto::access::{Operation, Resource};
 use raftline_proto::api::{
-    ConfigEntry, DescribeTopicReply, DescribeTopicRequest, Error, ErrorCode, MetadataReply,
-    MetadataRequest, TopicInfo,
+    ConfigEntry, DescribeTopicReply, DescribeTopicRequest, Error, MetadataReply, MetadataRequest,
+    TopicInfo,
 };
 use raftline_proto::ids::GroupId;
 use raftline_proto::ordering::Order;
@@ -51,48 +50,48 @@ pub(crate) async fn metadata(
         topics.order_by(|left, right| left.name.cmp(&right.name));
     }
 
-    let too_many = request.topics.len() > limits::METADATA_TOPICS_MAX;
     let mut seen = HashSet::new();
-    for name in request.topics {
-        if !seen.insert(name.clone()) {
-            continue;
-        }
-
-        let found = if too_many {
-            Err(too_many_topics())
-        } else if check_topic_name(&name).is_ok()
-            && let Err(denial) =
-                broker
-                    .admission
-                    .require(context, Operation::Describe, Resource::topic(&name))
-        {
-            Err(errors::not_authorized(denial))
-        } else {
-            let found = broker
-                .cluster
-                .find_or_create(&broker.admission, context, &name, request.auto_create)
-                .await;
-            found
-                .map(|topic| topic_info(broker, context, &topic))
-                .map_err(|why| errors::no_topic(&name, why))
-        };
-
-        topics.push(found.unwrap_or_else(|error| TopicInfo {
-            name,
-            error: Some(error),
-            ..TopicInfo::default()
-        }));
-
-        if too_many {
-            break;
-        }
-    }
+    let names = request.topics.iter().filter(|name| seen.insert(*name));
+    let items = names.map(|name| {
+        broker.lists.item(name, async move {
+            tokio::task::coop::consume_budget().await;
+            let found = named_topic(broker, context, name, request.auto_create).await;
+            found.unwrap_or_else(|error| TopicInfo {
+                name: name.clone(),
+                error: Some(error),
+                ..TopicInfo::default()
+            })
+        })
+    });
+    topics.extend(broker.lists.run(items).collect().await);
 
     Ok(MetadataReply {
         applied,
         freshness: freshness.into(),
         ..metadata::cluster(broker, topics)
     })
+}
+
+async fn named_topic(
+    broker: &Broker,
+    context: &RequestContext,
+    name: &str,
+    auto_create: bool,
+) -> Result<TopicInfo, Error> {
+    if check_topic_name(name).is_ok() {
+        broker
+            .admission
+            .require(context, Operation::Describe, Resource::topic(name))
+            .map_err(errors::not_authorized)?;
+    }
+
+    let found = broker
+        .cluster
+        .find_or_create(&broker.admission, context, name, auto_create)
+        .await;
+    found
+        .map(|topic| topic_info(broker, context, &topic))
+        .map_err(|why| errors::no_topic(name, why))
 }
 
 /// Describes a topic and each of its configs, with the default value and documentation.
@@ -155,14 +154,4 @@ fn shown_configs(
         Resource::topic(&topic.name),
     );
     move |name| shows_all || name == "max.message.bytes"
-}
-
-fn too_many_topics() -> Error {
-    let max = limits::METADATA_TOPICS_MAX;
-    errors::error(
-        ErrorCode::LimitExceeded,
-        format!(
-            "the request names more than {max} topics: split it, or name no topics to get all of them"
-        ),
-    )
 }

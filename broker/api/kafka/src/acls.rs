@@ -137,15 +137,21 @@ pub(crate) async fn delete(
             filter.operation,
             filter.permission_type,
         ];
-        let found = matching(
-            &access,
-            codes,
-            [
-                filter.resource_name_filter,
-                filter.principal_filter,
-                filter.host_filter,
-            ],
-        );
+        let texts = [
+            filter.resource_name_filter,
+            filter.principal_filter,
+            filter.host_filter,
+        ];
+        let mut found = matching(&access, codes, texts);
+
+        // Deleting nothing would hide that the filter was not understood.
+        if codes
+            .iter()
+            .zip(CODES_MAX)
+            .any(|(code, max)| !(ANY..=max).contains(code))
+        {
+            found = found.and(Err(unknown_value()));
+        }
 
         matched.extend(found.iter().flatten().cloned());
 
@@ -221,10 +227,8 @@ fn matching(
     texts: [Option<StrBytes>; 3],
 ) -> Result<Vec<Acl>, KafkaError> {
     let access = access.as_ref().map_err(Clone::clone)?;
-    if codes.iter().any(|code| *code < ANY) {
-        return Err(invalid(
-            "a field of the ACL filter has the value UNKNOWN: use ANY or a specific value",
-        ));
+    if codes.contains(&UNKNOWN) {
+        return Err(unknown_value());
     }
 
     // A filter with a value that no ACL can have matches nothing.
@@ -233,6 +237,10 @@ fn matching(
     };
 
     Ok(access.acls.matching(&filter))
+}
+
+fn unknown_value() -> KafkaError {
+    invalid("a field of the ACL filter has an unknown value: use ANY or a specific value")
 }
 
 fn filter(
@@ -265,5 +273,9 @@ fn filter(
     })
 }
 
+/// Kafka's highest resource type, pattern type, operation and permission type.
+const CODES_MAX: [i8; 4] = [7, 4, 15, 3];
+
+const UNKNOWN: i8 = 0;
 const ANY: i8 = 1;
 const MATCH: i8 = 2;

@@ -45,10 +45,14 @@ impl Call {
     /// Adds a result to a list of the response, and reserves its memory. A handler that looks up each name of a request
     /// uses this, so that it stops as soon as the response is too large. See [`ResponseMeter::add`].
     pub(crate) async fn push<T: Encodable>(&self, results: &mut Vec<T>, result: T) {
+        results.push(self.metered(result).await);
+    }
+
+    async fn metered<T: Encodable>(&self, result: T) -> T {
         // Encoding the whole response reports any error.
         let bytes = result.compute_size(self.version()).unwrap_or(0);
-        results.push(result);
         self.meter.add(bytes).await;
+        result
     }
 
     /// Runs the items of a list concurrently, and returns their results in order. Each is added as by [`Call::push`].
@@ -57,15 +61,8 @@ impl Call {
         slots: &'a ListSlots,
         items: impl Iterator<Item = ListItem<'a, T>> + Send + 'a,
     ) -> BoxFuture<'a, Vec<T>> {
-        let mut list = slots.run(items);
-
-        Box::pin(async move {
-            let mut results = Vec::new();
-            while let Some(result) = list.next().await {
-                self.push(&mut results, result).await;
-            }
-            results
-        })
+        let items = items.map(|item| item.then(|result| self.metered(result)));
+        Box::pin(slots.run(items).collect())
     }
 
     /// Reserves a response's memory, counts its errors and sets its throttle time.

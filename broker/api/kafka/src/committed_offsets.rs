@@ -30,6 +30,7 @@ use raftline_kafka::topic_ids::OFFSET_IDS_FROM;
 use raftline_kafka::uuid::Uuid;
 use raftline_proto::access::Operation;
 use raftline_proto::ids::TopicId;
+use raftline_services::groups::GroupReader;
 use raftline_shard::image::MetadataImage;
 use std::collections::{HashMap, HashSet, VecDeque};
 
@@ -72,7 +73,12 @@ pub(crate) async fn commit(
     let answer = if listener.broker.shares.conflicts_with(&asked).await {
         Err(GroupError::GroupIdNotFound)
     } else {
-        listener.groups.ask(GroupRequest::OffsetCommit(asked)).await
+        match listener.groups.ask(GroupRequest::OffsetCommit(asked)).await {
+            Err(GroupError::GroupIdNotFound) if call.version() < UNKNOWN_GROUP_FROM => {
+                Err(GroupError::IllegalGeneration)
+            }
+            answer => answer,
+        }
     };
 
     // Until this broker has all the metadata, it cannot claim that a partition is unknown.
@@ -266,6 +272,9 @@ pub(crate) async fn fetch(
     call: &Call,
     request: OffsetFetchRequest,
 ) -> OffsetFetchResponse {
+    let names = request.groups.iter().map(|group| group.group_id.as_str());
+    let reader = &listener.groups.reader(names).await;
+
     let version = call.version();
     if version >= GROUPS_FROM {
         let mut groups = Vec::with_capacity(request.groups.len());
@@ -285,9 +294,9 @@ pub(crate) async fn fetch(
 
         for group in distinct(request.groups, key) {
             let result = if version >= OFFSET_IDS_FROM {
-                fetch_by_ids(listener, call, group, request.require_stable).await
+                fetch_by_ids(listener, call, reader, group, request.require_stable).await
             } else {
-                fetch_by_names(listener, call, group, request.require_stable).await
+                fetch_by_names(listener, call, reader, group, request.require_stable).await
             };
             call.push(&mut groups, result).await;
         }
@@ -310,7 +319,7 @@ pub(crate) async fn fetch(
     };
 
     let response = OffsetFetchResponse::default();
-    match fetch_group_offsets(listener, call, asked).await {
+    match fetch_group_offsets(listener, call, reader, asked).await {
         Ok(offsets) => response.with_topics(by_topic(offsets, |name, partitions| {
             let partitions = partitions.into_iter().map(|(found, code)| {
                 let epoch = if version >= EPOCHS_FROM {
@@ -358,6 +367,7 @@ pub(crate) async fn fetch(
 async fn fetch_by_names(
     listener: &ListenerState,
     call: &Call,
+    reader: &GroupReader<'_>,
     group: OffsetFetchRequestGroup,
     require_stable: bool,
 ) -> OffsetFetchResponseGroup {
@@ -376,7 +386,7 @@ async fn fetch_by_names(
     };
 
     let response = OffsetFetchResponseGroup::default().with_group_id(group.group_id);
-    match fetch_group_offsets(listener, call, asked).await {
+    match fetch_group_offsets(listener, call, reader, asked).await {
         Ok(offsets) => response.with_topics(by_topic(offsets, |name, partitions| {
             let partitions = partitions.into_iter().map(|(found, code)| {
                 OffsetFetchResponsePartitions::default()
@@ -397,6 +407,7 @@ async fn fetch_by_names(
 async fn fetch_by_ids(
     listener: &ListenerState,
     call: &Call,
+    reader: &GroupReader<'_>,
     mut group: OffsetFetchRequestGroup,
     require_stable: bool,
 ) -> OffsetFetchResponseGroup {
@@ -418,7 +429,7 @@ async fn fetch_by_ids(
         }
     }
 
-    let mut response = fetch_by_names(listener, call, group, require_stable).await;
+    let mut response = fetch_by_names(listener, call, reader, group, require_stable).await;
     for topic in std::mem::take(&mut response.topics) {
         // As in Kafka, a request for all offsets omits those of topics that no longer exist.
         if let Some(known) = image.topics.named(&topic.name) {
@@ -461,6 +472,7 @@ fn topic_partitions(topics: &[(TopicName, Vec<i32>)]) -> Vec<TopicPartition> {
 async fn fetch_group_offsets(
     listener: &ListenerState,
     call: &Call,
+    reader: &GroupReader<'_>,
     asked: OffsetFetch,
 ) -> Result<Vec<(FetchedOffset, i16)>, i16> {
     listener.require_group(call, Operation::Describe, &asked.group)?;
@@ -500,7 +512,7 @@ async fn fetch_group_offsets(
     match listener
         .broker
         .group_router
-        .fetch_offsets_anywhere(asked, deadline)
+        .fetch_offsets_anywhere(reader, asked, deadline)
         .await
     {
         Ok(GroupResponse::Offsets(offsets)) => Ok(offsets.into_iter().filter_map(judge).collect()),
@@ -536,3 +548,5 @@ const DEFAULT_RETENTION: i64 = -1;
 const ERROR_FROM: i16 = 2;
 const EPOCHS_FROM: i16 = 5;
 const GROUPS_FROM: i16 = 8;
+/// The first version of OffsetCommit whose clients know `GROUP_ID_NOT_FOUND`.
+const UNKNOWN_GROUP_FROM: i16 = 9;

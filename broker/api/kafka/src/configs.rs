@@ -4,7 +4,7 @@ use super::broker_configs::{self, BrokerConfig};
 use super::call::Call;
 use super::errors::{self, KafkaError, OK, outcome};
 use super::listener::{ListenerState, text};
-use super::request_lists::distinct;
+use super::request_lists::{distinct, reject_repeated, repeated};
 use super::{loggers, metadata};
 use raftline_kafka::error::ErrorCode;
 use raftline_kafka::kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
@@ -18,11 +18,12 @@ use raftline_kafka::kafka_protocol::messages::{
 };
 use raftline_proto::access::{Operation, Resource};
 use raftline_proto::ids::NodeId;
-use raftline_proto::ordering::{CollectOrdered, Order};
+use raftline_proto::ordering::Order;
 use raftline_services::cluster::configs::{ConfigChange, ConfigOwner};
 use raftline_services::shares::GroupConfigError;
 use raftline_shard::controller::broker_configs::BROKER_CONFIG_KEYS;
 use raftline_shard::controller::group_configs::known_keys;
+use raftline_shard::controller::topic_names::check_topic_name;
 use raftline_shard::image::TopicImage;
 use raftline_shard::topic_configs::defaults::{synonym_of, topic_key};
 use raftline_shard::topic_configs::{CONFIG_KEYS, ConfigKey, ConfigKind, ListChange, effective};
@@ -83,6 +84,9 @@ fn described(
 
     match resource.resource_type {
         TOPIC => {
+            check_topic_name(&resource.resource_name)
+                .map_err(|why| (ErrorCode::InvalidTopicException, why.to_string()))?;
+
             let topic = listener
                 .broker
                 .cluster
@@ -153,10 +157,18 @@ fn described(
                 .broker
                 .cluster
                 .configs_set(owner(GROUP, &resource.resource_name)?);
+            let options = listener.groups.config().group_defaults();
+
             let keys = known_keys().filter(|key| asked(key.name));
-            Ok(keys
-                .map(|key| describe_key(key, (&set, FROM_GROUP), 1, synonyms, documentation))
-                .collect())
+            let results = keys.map(|key| {
+                let configs = if set.contains_key(key.name) {
+                    (&set, FROM_GROUP)
+                } else {
+                    (&options, FROM_BROKER)
+                };
+                describe_key(key, configs, 1, synonyms, documentation)
+            });
+            Ok(results.collect())
         }
         other => {
             let name = match other {
@@ -195,7 +207,8 @@ fn describe_key(
         let own = configs
             .get(key.name)
             .map(|value| synonym(key.name, value, set_by));
-        let default = synonym(key.name, &key.default_for(configs, replicas), FROM_DEFAULT);
+        let name = synonym_of(key.name).unwrap_or(key.name);
+        let default = synonym(name, &key.default_for(configs, replicas), FROM_DEFAULT);
 
         result.synonyms = own.into_iter().chain([default]).collect();
     }
@@ -326,11 +339,13 @@ pub(crate) async fn alter(
     request: AlterConfigsRequest,
 ) -> AlterConfigsResponse {
     let slots = &listener.broker.lists;
-    let items = request.resources.into_iter().map(|resource| {
-        let subject = (resource.resource_type, resource.resource_name.clone());
+    let key = |resource: &alter_configs_request::AlterConfigsResource| {
+        (resource.resource_type, resource.resource_name.clone())
+    };
+    let items = reject_repeated(request.resources, key).map(|(resource, checked)| {
         slots.item(
-            subject,
-            alter_resource(listener, call, resource, request.validate_only),
+            key(&resource),
+            alter_resource(listener, call, resource, checked, request.validate_only),
         )
     });
 
@@ -341,16 +356,11 @@ async fn alter_resource(
     listener: &ListenerState,
     call: &Call,
     resource: alter_configs_request::AlterConfigsResource,
+    checked: Result<(), KafkaError>,
     validate_only: bool,
 ) -> alter_configs_response::AlterConfigsResourceResponse {
-    let configs = resource.configs.into_iter();
-    let wanted = configs.map(|config| {
-        (
-            config.name.to_string(),
-            config.value.map(|value| value.to_string()),
-        )
-    });
     let done = async {
+        checked?;
         listener.require(
             call,
             Operation::AlterConfigs,
@@ -358,9 +368,7 @@ async fn alter_resource(
         )?;
 
         let owner = owner(resource.resource_type, &resource.resource_name)?;
-        let wanted: BTreeMap<_, _> = wanted
-            .filter(|(name, value)| value.is_some() || is_known(owner, name))
-            .collect_map();
+        let wanted = wanted_configs(&resource.configs)?;
 
         let cluster = &listener.broker.cluster;
         if let ConfigOwner::Group(group) = owner {
@@ -370,7 +378,7 @@ async fn alter_resource(
                 .filter(|name| !wanted.contains_key(name));
             let mut changes: Vec<_> = omitted.map(|name| (name, ConfigChange::Reset)).collect();
             for (name, value) in wanted {
-                changes.push((name, value.map_or(ConfigChange::Reset, ConfigChange::Set)));
+                changes.push((name, ConfigChange::Set(value)));
             }
             return alter_group(listener, call, group, changes, validate_only).await;
         }
@@ -387,6 +395,33 @@ async fn alter_resource(
         .with_resource_name(resource.resource_name)
 }
 
+/// Returns the configs of an AlterConfigs request, in which each must have one value.
+fn wanted_configs(
+    configs: &[alter_configs_request::AlterableConfig],
+) -> Result<BTreeMap<String, String>, KafkaError> {
+    if let Some(name) = repeated(configs.iter().map(|config| &*config.name))
+        .into_iter()
+        .min()
+    {
+        return Err(errors::invalid(format!(
+            "config `{name}` is changed twice: specify it only once"
+        )));
+    }
+
+    let mut wanted = BTreeMap::new();
+    for config in configs {
+        let name = config.name.to_string();
+        let Some(value) = &config.value else {
+            return Err(errors::invalid(format!(
+                "config `{name}` is null: give it a value, or omit it to reset it"
+            )));
+        };
+        wanted.insert(name, value.to_string());
+    }
+
+    Ok(wanted)
+}
+
 /// Handles IncrementalAlterConfigs. Configs that the request omits keep their values.
 pub(crate) async fn alter_incrementally(
     listener: &ListenerState,
@@ -394,11 +429,13 @@ pub(crate) async fn alter_incrementally(
     request: IncrementalAlterConfigsRequest,
 ) -> IncrementalAlterConfigsResponse {
     let slots = &listener.broker.lists;
-    let items = request.resources.into_iter().map(|resource| {
-        let subject = (resource.resource_type, resource.resource_name.clone());
+    let key = |resource: &incremental_alter_configs_request::AlterConfigsResource| {
+        (resource.resource_type, resource.resource_name.clone())
+    };
+    let items = reject_repeated(request.resources, key).map(|(resource, checked)| {
         slots.item(
-            subject,
-            alter_resource_incrementally(listener, call, resource, request.validate_only),
+            key(&resource),
+            alter_resource_incrementally(listener, call, resource, checked, request.validate_only),
         )
     });
 
@@ -409,6 +446,7 @@ async fn alter_resource_incrementally(
     listener: &ListenerState,
     call: &Call,
     resource: incremental_alter_configs_request::AlterConfigsResource,
+    checked: Result<(), KafkaError>,
     validate_only: bool,
 ) -> incremental_alter_configs_response::AlterConfigsResourceResponse {
     let changes = resource.configs.into_iter().map(|config| {
@@ -445,6 +483,7 @@ async fn alter_resource_incrementally(
     });
     let changes: Result<Vec<_>, KafkaError> = changes.collect();
     let done = async {
+        checked?;
         listener.require(
             call,
             Operation::AlterConfigs,
@@ -502,6 +541,9 @@ fn is_known(owner: ConfigOwner<'_>, name: &str) -> bool {
 
 fn owner(resource_type: i8, name: &str) -> Result<ConfigOwner<'_>, KafkaError> {
     let owner = match resource_type {
+        TOPIC if name.is_empty() => {
+            Err("specify a topic by its name. Its defaults are configs of all brokers")
+        }
         TOPIC => Ok(ConfigOwner::Topic(name)),
         BROKER_LOGGER => Err("change log levels with IncrementalAlterConfigs"),
         BROKER if name.is_empty() => Ok(ConfigOwner::Cluster),

@@ -39,6 +39,13 @@ pub(crate) async fn heartbeat(
             .with_error_message(Some(text(why)));
     }
 
+    if call.version() >= OWN_MEMBER_IDS_FROM && request.member_id.is_empty() {
+        let why = "the client sent no member id. This is a bug in the client library: upgrade it";
+        return response
+            .with_error_code(ErrorCode::InvalidRequest.code())
+            .with_error_message(Some(text(why)));
+    }
+
     if request.member_epoch == 0 && listener.broker.shares.exists(&group).await {
         let why = "the group is a share group, not a consumer group: choose another id";
         return response
@@ -150,6 +157,9 @@ pub(crate) async fn describe(
     call: &Call,
     request: ConsumerGroupDescribeRequest,
 ) -> ConsumerGroupDescribeResponse {
+    let names = request.group_ids.iter().map(|group| group.as_str());
+    let reader = listener.groups.reader(names).await;
+
     let mut groups = Vec::with_capacity(request.group_ids.len());
     for group in distinct(request.group_ids, Clone::clone) {
         let asked = GroupRequest::ConsumerDescribe {
@@ -168,7 +178,7 @@ pub(crate) async fn describe(
                 .allowed_operations(&call.context, Resource::group(&group));
         }
 
-        let result = match listener.groups.ask(asked).await {
+        let result = match reader.ask(asked).await {
             Ok(GroupResponse::ConsumerDescribed(mut found)) => {
                 let is_shown = |topic: &String| {
                     listener
@@ -185,15 +195,9 @@ pub(crate) async fn describe(
                 described_group(listener, call.version(), response, found)
             }
             Ok(other) => response.with_error_code(unexpected(&other)),
-            Err(error) => {
-                let code = match error {
-                    GroupError::NotCoordinator => ErrorCode::NotCoordinator.code(),
-                    ref other => other.code(),
-                };
-                response
-                    .with_error_code(code)
-                    .with_error_message(Some(text(error.message())))
-            }
+            Err(error) => response
+                .with_error_code(error.code())
+                .with_error_message(Some(text(error.message()))),
         };
         call.push(&mut groups, result).await;
     }
@@ -229,7 +233,7 @@ fn described_group(
             .with_client_id(text(member.client_id))
             .with_client_host(text(member.client_host))
             .with_subscribed_topic_names(topics.collect())
-            .with_subscribed_topic_regex(member.subscribed_regex.map(text))
+            .with_subscribed_topic_regex(Some(text(member.subscribed_regex.unwrap_or_default())))
             .with_assignment(assignment(&member.assignment))
             .with_target_assignment(assignment(&member.target))
             .with_member_id(text(member.member_id));
@@ -255,6 +259,9 @@ fn described_group(
         .with_assignor_name(text(found.assignor))
         .with_members(members.collect())
 }
+
+/// The first version of ConsumerGroupHeartbeat whose clients choose their member ids (KIP-1082).
+const OWN_MEMBER_IDS_FROM: i16 = 1;
 
 const CONSUMER_MEMBER: i8 = 1;
 const CLASSIC_MEMBER: i8 = 0;

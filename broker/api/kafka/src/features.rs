@@ -55,6 +55,14 @@ fn check(features: Features, update: &FeatureUpdateKey) -> Result<(), KafkaError
     let finalized = features.finalized().iter().find(|it| it.0 == name);
     let current = finalized.map_or(0, |it| it.1);
 
+    if !(UPGRADE..=UNSAFE_DOWNGRADE).contains(&update.upgrade_type) {
+        let why = format!(
+            "{name:.255} was not changed, because the upgrade type {} is unknown",
+            update.upgrade_type
+        );
+        return Err((ErrorCode::InvalidUpdateVersion, why));
+    }
+
     // A level includes all lower ones.
     let is_upgrade = update.upgrade_type == UPGRADE && !update.allow_downgrade;
     if wanted == current || (is_upgrade && (1..current).contains(&wanted)) {
@@ -77,3 +85,6 @@ const RESULTS_THROUGH: i16 = 1;
 
 /// The update type that allows no downgrade.
 const UPGRADE: i8 = 1;
+
+/// The highest update type.
+const UNSAFE_DOWNGRADE: i8 = 3;

@@ -102,9 +102,6 @@ async fn group_coordinator(
     group: &str,
 ) -> Result<NodeEndpoint, (ErrorCode, String)> {
     listener.require(call, Operation::Describe, Resource::group(group))?;
-    if group.is_empty() {
-        return Err((ErrorCode::InvalidGroupId, "the group id is empty".into()));
-    }
 
     if listener.groups.partition_of(group).is_none()
         && let Err(refused) = listener
@@ -205,11 +202,13 @@ fn has_joined(response: JoinGroupResponse, version: i16, joined: Joined) -> Join
             .with_metadata(Bytes::from(member.metadata))
     });
 
+    let protocol = Some(joined.protocol).filter(|name| version < 7 || !name.is_empty());
+
     response
         .with_error_code(OK)
         .with_generation_id(joined.generation)
         .with_protocol_type((version >= 7).then(|| text(joined.protocol_type)))
-        .with_protocol_name(Some(text(joined.protocol)))
+        .with_protocol_name(protocol.map(text))
         .with_leader(text(joined.leader))
         .with_skip_assignment(joined.skip_assignment)
         .with_member_id(text(joined.member_id))
@@ -223,6 +222,11 @@ pub(crate) async fn sync(
     request: SyncGroupRequest,
 ) -> SyncGroupResponse {
     let version = call.version();
+    if version >= 5 && (request.protocol_type.is_none() || request.protocol_name.is_none()) {
+        return SyncGroupResponse::default()
+            .with_error_code(GroupError::InconsistentGroupProtocol.code());
+    }
+
     let group = request.group_id.to_string();
     let assignments = request.assignments.into_iter();
     let asked = SyncGroup {
@@ -318,6 +322,9 @@ pub(crate) async fn describe(
     request: DescribeGroupsRequest,
 ) -> DescribeGroupsResponse {
     let version = call.version();
+    let names = request.groups.iter().map(|group| group.as_str());
+    let reader = listener.groups.reader(names).await;
+
     let mut groups = Vec::with_capacity(request.groups.len());
     for group in distinct(request.groups, Clone::clone) {
         let asked = GroupRequest::Describe {
@@ -337,7 +344,7 @@ pub(crate) async fn describe(
                 .allowed_operations(&call.context, Resource::group(&group));
         }
 
-        let result = match listener.groups.ask(asked).await {
+        let result = match reader.ask(asked).await {
             Ok(GroupResponse::Described(found)) => described_group(described, found),
             Ok(other) => described.with_error_code(unexpected(&other)),
             // Before version 6, a group that does not exist is reported as `Dead`, without an error.
@@ -446,18 +453,20 @@ pub(crate) async fn delete(
     request: DeleteGroupsRequest,
 ) -> DeleteGroupsResponse {
     let slots = &listener.broker.lists;
-    let items = request.groups_names.into_iter().map(|group| {
-        slots.item(group.clone(), async move {
-            let (error, cause) = delete_group(listener, call, &group).await;
-            // A message that is not encoded would take memory that the meter does not count.
-            let cause = cause.filter(|_| call.version() >= DELETION_CAUSES_FROM);
+    let items = distinct(request.groups_names, Clone::clone)
+        .into_iter()
+        .map(|group| {
+            slots.item(group.clone(), async move {
+                let (error, cause) = delete_group(listener, call, &group).await;
+                // A message that is not encoded would take memory that the meter does not count.
+                let cause = cause.filter(|_| call.version() >= DELETION_CAUSES_FROM);
 
-            DeletableGroupResult::default()
-                .with_group_id(group)
-                .with_error_code(error)
-                .with_error_message(cause.map(text))
-        })
-    });
+                DeletableGroupResult::default()
+                    .with_group_id(group)
+                    .with_error_code(error)
+                    .with_error_message(cause.map(text))
+            })
+        });
 
     DeleteGroupsResponse::default().with_results(call.push_all(slots, items).await)
 }

@@ -76,19 +76,23 @@ pub(crate) async fn metadata(
                 .collect();
             broker.view.first_leaders(&known).await;
 
-            let mut found = Vec::with_capacity(topics.len());
-            for topic in topics {
-                let result = describe_requested_topic(
-                    listener,
-                    call,
-                    topic,
-                    request.allow_auto_topic_creation,
-                )
-                .await;
-                call.push(&mut found, result).await;
+            // Only a topic that is created waits for something.
+            let slots = &broker.lists;
+            let is_creation_wanted = request.allow_auto_topic_creation;
+            let describe =
+                |topic| describe_requested_topic(listener, call, topic, is_creation_wanted);
+            if is_creation_wanted && known.len() < topics.len() {
+                let items = topics
+                    .into_iter()
+                    .map(|topic| slots.item(topic.name.clone(), describe(topic)));
+                call.push_all(slots, items).await
+            } else {
+                let mut found = Vec::with_capacity(topics.len());
+                for topic in topics {
+                    call.push(&mut found, describe(topic).await).await;
+                }
+                found
             }
-
-            found
         }
         _ => {
             let mut all: Vec<_> = broker.view.image().topics.iter().cloned().collect();
@@ -143,12 +147,16 @@ pub(crate) async fn describe_cluster(
     let answer = DescribeClusterResponse::default().with_endpoint_type(request.endpoint_type);
     // Type 1 is brokers. Type 2 is dedicated controllers, which Raftline does not have.
     if request.endpoint_type != 1 {
-        return answer.with_error_code(ErrorCode::UnsupportedEndpointType.code()).with_error_message(Some(
-            text(
-                "Raftline has no separate controller endpoints, because the controller runs inside the \
-                 brokers. Request broker endpoints instead",
-            ),
-        ));
+        let error = if request.endpoint_type == 2 {
+            ErrorCode::MismatchedEndpointType
+        } else {
+            ErrorCode::UnsupportedEndpointType
+        };
+        let why = "Raftline has no separate controller endpoints, because the controller runs inside the \
+            brokers. Request broker endpoints instead";
+        return answer
+            .with_error_code(error.code())
+            .with_error_message(Some(text(why)));
     }
 
     let outlook = listener.broker.liveness.snapshot();
@@ -201,7 +209,8 @@ async fn describe_requested_topic(
     let Some(name) = wanted.name else {
         if version < LOOKUP_BY_ID_FROM {
             // These versions do not allow a null name in the response either.
-            return refused(Some(TopicName(text(""))), ErrorCode::InvalidRequest);
+            return refused(Some(TopicName(text(""))), ErrorCode::InvalidRequest)
+                .with_topic_id(wanted.topic_id);
         }
 
         let id = TopicId(wanted.topic_id.as_u128());

@@ -5,7 +5,7 @@ use super::call::Call;
 use super::errors::{self, OK};
 use super::listener::ListenerState;
 use super::metadata;
-use super::request_lists::TopicSizes;
+use super::request_lists::{TopicSizes, repeated};
 use raftline_kafka::error::ErrorCode;
 use raftline_kafka::kafka_protocol::messages::list_offsets_request::ListOffsetsPartition;
 use raftline_kafka::kafka_protocol::messages::list_offsets_response::{
@@ -40,13 +40,23 @@ pub(crate) async fn list(
         (&topic.name, topic.partitions.len())
     });
 
+    let places = request.topics.iter().flat_map(|topic| {
+        let indexes = topic.partitions.iter().map(|it| it.partition_index);
+        indexes.map(|index| (topic.name.clone(), index))
+    });
+    let repeated = &repeated(places);
+
     let items = request.topics.into_iter().flat_map(|topic| {
         let image = listener
             .require_topic(call, Operation::Describe, &topic.name)
             .map(|()| metadata::topic(listener, &topic.name));
 
         topic.partitions.into_iter().map(move |wanted| {
-            let image = image.clone();
+            let mut image = image.clone();
+            if repeated.contains(&(topic.name.clone(), wanted.partition_index)) {
+                image = image.and(Err(ErrorCode::InvalidRequest));
+            }
+
             slots.item((&topic.name, wanted.partition_index), async move {
                 let found = async {
                     list_partition_offset(

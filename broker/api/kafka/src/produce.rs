@@ -6,7 +6,9 @@ use super::call::{Call, CloseReason, EncodedResponse, ResponseFrames};
 use super::errors;
 use super::listener::{ListenerState, text};
 use super::metadata;
+use super::sequence_gaps::SequenceGaps;
 use crate::limits;
+use parking_lot::Mutex;
 use raftline_kafka::batch::{check_codec, error_code};
 use raftline_kafka::error::ErrorCode;
 use raftline_kafka::kafka_protocol::protocol::StrBytes;
@@ -66,6 +68,7 @@ pub(crate) async fn submit(
             at: call.arrived,
             trace: call.trace.clone(),
         },
+        gaps: Arc::clone(&call.gaps),
     };
 
     let of_transaction = request
@@ -125,7 +128,7 @@ pub(crate) async fn submit(
     }
 
     let listener = Arc::clone(listener);
-    let gaps = Arc::clone(&call.gaps);
+    let gaps = terms.gaps;
     let context = Arc::clone(&call.context);
     EncodedResponse(Box::pin(async move {
         let mut replies = collected.await.unwrap_or_default().into_iter();
@@ -176,6 +179,7 @@ struct ProduceParams {
     /// The results, which are numbered by the position of their batch in the request.
     replies: Arc<ReplySet>,
     arrival: Arrival,
+    gaps: Arc<Mutex<SequenceGaps>>,
 }
 
 /// The validation work that a produce request's batches have caused so far.
@@ -233,6 +237,15 @@ async fn begin(
         Err(why) => return refused(ErrorCode::InvalidRequiredAcks, why),
     };
     let bytes = partition.records.unwrap_or_default();
+    let header = BatchHeader::decode(&bytes);
+    let precondition = match header {
+        Ok(BatchHeader {
+            producer: Some(producer),
+            ..
+        }) => terms.gaps.lock().precondition((topic.id, index), producer),
+        _ => Precondition::None,
+    };
+
     if is_compressed(&bytes) && !work.compressed.insert(record.group) {
         return refused(ErrorCode::InvalidRequest, REPEATED_PARTITION.into());
     }
@@ -266,7 +279,7 @@ async fn begin(
         }
     };
 
-    let codec = BatchHeader::decode(&bytes).and_then(|header| header.attributes.codec());
+    let codec = header.and_then(|header| header.attributes.codec());
     match codec.map(|codec| check_codec(terms.version, codec)) {
         Ok(ErrorCode::None) => {}
         Err(found) => return refused(error_code(&found), found.to_string()),
@@ -290,7 +303,6 @@ async fn begin(
     let deadline = terms.deadline;
     let arrival = terms.arrival.clone();
 
-    let precondition = Precondition::None;
     let append = Append {
         group,
         bytes,

@@ -3,6 +3,8 @@
 use super::call::Call;
 use super::errors::{self, KafkaError, invalid, outcome};
 use super::listener::{ListenerState, text};
+use super::request_lists::reject_repeated;
+use raftline_kafka::error::ErrorCode;
 use raftline_kafka::kafka_protocol::messages::describe_client_quotas_request::ComponentData;
 use raftline_kafka::kafka_protocol::messages::describe_client_quotas_response::{
     EntityData, EntryData, ValueData,
@@ -13,7 +15,7 @@ use raftline_kafka::kafka_protocol::messages::{
 };
 use raftline_kafka::unauthorized::quota_result;
 use raftline_proto::access::{AccessRecord, QuotaEntity, QuotaKind, QuotaRate};
-use raftline_proto::ordering::Order;
+use raftline_proto::ordering::{CollectOrdered, Order};
 use raftline_shard::controller::access::check;
 
 /// Handles DescribeClientQuotas. Returns the quota entities that match every component (user, client id or IP address)
@@ -40,13 +42,20 @@ async fn entries(
     if !parts.iter().all(|part| {
         matches!(
             (part.match_type, &part._match),
-            (EXACT, Some(_)) | (DEFAULT | ANY, _)
+            (EXACT, Some(_)) | (DEFAULT | ANY, None)
         )
     }) {
         return Err(invalid(
-            "the quota filter has an invalid match type, or an exact match without a name. Use match type 0 \
-             (exact) with a name, 1 (the default entity) or 2 (any name)",
+            "the quota filter has an invalid match. Use match type 0 (exact) with a name, or 1 (the default \
+             entity) or 2 (any name) without a name",
         ));
+    }
+
+    // An empty type is invalid, whereas another could belong to a later release of Kafka.
+    let is_unknown = |name: &str| !name.is_empty() && !QuotaEntity::TYPES.contains(&name);
+    if parts.iter().any(|part| is_unknown(&part.entity_type)) {
+        let why = "a quota's entity type must be user, client-id or ip";
+        return Err((ErrorCode::UnsupportedVersion, why.into()));
     }
 
     let named = parts.iter().map(|part| {
@@ -105,11 +114,18 @@ pub(crate) async fn alter(
     request: AlterClientQuotasRequest,
 ) -> AlterClientQuotasResponse {
     let slots = &listener.broker.lists;
-    let items = request.entries.into_iter().map(|entry| {
+    let key = |entry: &alter_client_quotas_request::EntryData| {
+        let parts = entry
+            .entity
+            .iter()
+            .map(|part| (part.entity_type.clone(), part.entity_name.clone()));
+        parts.collect_set()
+    };
+    let items = reject_repeated(request.entries, key).map(|(entry, checked)| {
         let subject = entity_of(&entry).ok().map(|entity| entity.to_string());
         slots.item(
             subject,
-            alter_entity(listener, call, entry, request.validate_only),
+            alter_entity(listener, call, entry, checked, request.validate_only),
         )
     });
 
@@ -120,21 +136,24 @@ async fn alter_entity(
     listener: &ListenerState,
     call: &Call,
     entry: alter_client_quotas_request::EntryData,
+    checked: Result<(), KafkaError>,
     validate_only: bool,
 ) -> alter_client_quotas_response::EntryData {
-    let (error, why) = outcome(match changes(&entry) {
-        Err(why) => Err(invalid(why)),
-        Ok(_) if validate_only => Ok(()),
-        Ok(changes) => {
-            warn_of_mutation_rate(listener, &entry);
-            listener
-                .broker
-                .cluster
-                .change_access(&call.context, &changes)
-                .await
-                .map_err(errors::controller_error)
-        }
-    });
+    let (error, why) = outcome(
+        match checked.and_then(|()| changes(&entry).map_err(invalid)) {
+            Err(error) => Err(error),
+            Ok(_) if validate_only => Ok(()),
+            Ok(changes) => {
+                warn_of_mutation_rate(listener, &entry);
+                listener
+                    .broker
+                    .cluster
+                    .change_access(&call.context, &changes)
+                    .await
+                    .map_err(errors::controller_error)
+            }
+        },
+    );
 
     quota_result(entry)
         .with_error_code(error)
@@ -149,6 +168,17 @@ fn entity_of(entry: &alter_client_quotas_request::EntryData) -> Result<QuotaEnti
 fn changes(entry: &alter_client_quotas_request::EntryData) -> Result<Vec<AccessRecord>, String> {
     let entity = entity_of(entry)?;
 
+    // The quotas of an empty name can still be removed.
+    let has_empty_name = entry
+        .entity
+        .iter()
+        .any(|part| part.entity_name.as_deref() == Some(""));
+    if has_empty_name && entry.ops.iter().any(|op| !op.remove) {
+        return Err(
+            "the entity's name is empty: give a name, or null for the default entity".into(),
+        );
+    }
+
     let mut changes: Vec<(QuotaKind, AccessRecord)> = Vec::new();
     for asked in &entry.ops {
         if &*asked.key == MUTATION_RATE && entity.ip.is_none() {
@@ -162,6 +192,11 @@ fn changes(entry: &alter_client_quotas_request::EntryData) -> Result<Vec<AccessR
             .key
             .parse()
             .map_err(|expected| format!("there is no quota `{:.64}`: {expected}", &*asked.key))?;
+        let counts_bytes = !matches!(kind, QuotaKind::RequestTime | QuotaKind::Connections);
+        if counts_bytes && !asked.remove && asked.value.fract() != 0.0 {
+            return Err(format!("the quota {kind} must be a whole number"));
+        }
+
         let change = AccessRecord::Quota {
             entity: entity.clone(),
             kind,

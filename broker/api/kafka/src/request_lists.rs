@@ -1,5 +1,6 @@
 //! Measures the lists of a request, removes repeated names from them, and groups their results.
 
+use super::errors::{KafkaError, invalid};
 use raftline_kafka::kafka_protocol::messages::TopicName;
 use raftline_kafka::messages::{self, Body};
 use raftline_kafka::request::Request;
@@ -66,6 +67,30 @@ pub(crate) fn distinct<T, K: Eq + Hash>(mut items: Vec<T>, key: impl Fn(&T) -> K
     let mut seen = HashSet::new();
     items.retain(|item| seen.insert(key(item)));
     items
+}
+
+/// Like [`distinct`], but pairs each item with an error if its key is repeated. Kafka rejects such an item in a request
+/// that changes something.
+pub(crate) fn reject_repeated<T, K: Eq + Hash>(
+    items: Vec<T>,
+    key: impl Fn(&T) -> K,
+) -> impl Iterator<Item = (T, Result<(), KafkaError>)> {
+    let repeated = repeated(items.iter().map(&key));
+
+    distinct(items, &key).into_iter().map(move |item| {
+        let checked = if repeated.contains(&key(&item)) {
+            Err(invalid("this item appears in the request more than once"))
+        } else {
+            Ok(())
+        };
+        (item, checked)
+    })
+}
+
+/// Returns the keys that occur more than once.
+pub(crate) fn repeated<K: Eq + Hash>(keys: impl Iterator<Item = K>) -> HashSet<K> {
+    let mut seen = HashSet::new();
+    keys.filter_map(|key| seen.replace(key)).collect()
 }
 
 /// The topics of a request and the number of partitions that each names, to group the partitions' results again.

@@ -4,18 +4,48 @@
 //! are out of order. On `OUT_OF_ORDER_SEQUENCE_NUMBER`, librdkafka starts a new epoch and resends every unacknowledged
 //! batch, for all partitions, with new sequence numbers. That duplicates any of those batches that had committed. So
 //! the pipelined batches get the first batch's transient error instead.
+//!
+//! A partition lets an unknown producer start at any sequence, because it may have forgotten the producer. If a new
+//! producer's first batch fails, the next one would be accepted, and the first could never be stored. So the connection
+//! also notes which producers are new.
 
 use raftline_kafka::error::ErrorCode;
-use raftline_proto::ids::TopicId;
+use raftline_proto::entry::ProducerBatch;
+use raftline_proto::ids::{ProducerId, TopicId};
 use raftline_shard::limits::{BATCHES_REMEMBERED, CLUSTER_PARTITIONS_MAX};
+use raftline_shard::types::Precondition;
 use std::collections::HashMap;
 
-/// The partitions whose last batch on one connection failed with a transient error. Each maps to that error and the
-/// number of batches that may still be pipelined behind it.
+/// The state of one connection's sequences, by topic and partition.
 #[derive(Debug, Default)]
-pub(crate) struct SequenceGaps(HashMap<(TopicId, i32), (ErrorCode, usize)>);
+pub(crate) struct SequenceGaps {
+    /// The transient error of the last batch, and the number of batches that may still be pipelined behind it.
+    failures: HashMap<(TopicId, i32), (ErrorCode, usize)>,
+    /// The id of the producer that has sent sequence 0, until a batch succeeds.
+    new_producers: HashMap<(TopicId, i32), ProducerId>,
+}
 
 impl SequenceGaps {
+    /// Returns the precondition for a batch. Must be called for every batch of a producer, valid or not, in order.
+    pub(crate) fn precondition(
+        &mut self,
+        partition: (TopicId, i32),
+        producer: ProducerBatch,
+    ) -> Precondition {
+        if producer.base_sequence == 0 {
+            if self.new_producers.len() >= CLUSTER_PARTITIONS_MAX {
+                self.new_producers.clear();
+            }
+            self.new_producers.insert(partition, producer.id);
+        }
+
+        if self.new_producers.get(&partition) == Some(&producer.id) {
+            Precondition::NewProducer
+        } else {
+            Precondition::None
+        }
+    }
+
     /// Returns the error code to send for a batch that ended with `error`. An out-of-order error that follows a
     /// transient error is replaced by that transient error. Must be called for every produce result, in order.
     pub(crate) fn error_to_report(
@@ -23,11 +53,14 @@ impl SequenceGaps {
         partition: (TopicId, i32),
         error: ErrorCode,
     ) -> ErrorCode {
-        if error == ErrorCode::None && self.0.is_empty() {
+        if error == ErrorCode::None && !self.new_producers.is_empty() {
+            self.new_producers.remove(&partition);
+        }
+        if error == ErrorCode::None && self.failures.is_empty() {
             return error;
         }
 
-        let (told, behind) = match (error, self.0.remove(&partition)) {
+        let (told, behind) = match (error, self.failures.remove(&partition)) {
             (ErrorCode::OutOfOrderSequenceNumber, Some((first, behind @ 1..))) => {
                 (first, behind - 1)
             }
@@ -35,10 +68,10 @@ impl SequenceGaps {
             _ => return error,
         };
 
-        if self.0.len() >= CLUSTER_PARTITIONS_MAX {
-            self.0.clear();
+        if self.failures.len() >= CLUSTER_PARTITIONS_MAX {
+            self.failures.clear();
         }
-        self.0.insert(partition, (told, behind));
+        self.failures.insert(partition, (told, behind));
         told
     }
 }

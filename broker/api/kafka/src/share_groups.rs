@@ -26,7 +26,7 @@ use raftline_proto::access::{Operation, Resource};
 use raftline_proto::ids::Offset;
 use raftline_proto::shares::description::DescribedMember;
 use raftline_proto::shares::{Code, Failure, Heartbeat, Partition, Spread, Subscription};
-use raftline_services::shares::PartitionStatus;
+use raftline_services::shares::{GroupSizes, PartitionStatus};
 use raftline_shard::image::TopicImage;
 use std::sync::Arc;
 
@@ -37,6 +37,14 @@ pub(crate) async fn heartbeat(
     request: ShareGroupHeartbeatRequest,
 ) -> ShareGroupHeartbeatResponse {
     let response = ShareGroupHeartbeatResponse::default();
+    if request.group_id.is_empty() {
+        return response
+            .with_error_code(ErrorCode::InvalidRequest.code())
+            .with_error_message(Some(text(
+                "the group id is empty: set the consumer's group.id",
+            )));
+    }
+
     let topics = request.subscribed_topic_names;
     let may_describe =
         |name: &TopicName| listener.require(call, Operation::Describe, Resource::topic(name));
@@ -108,42 +116,57 @@ pub(crate) async fn describe(
     call: &Call,
     request: ShareGroupDescribeRequest,
 ) -> ShareGroupDescribeResponse {
-    let mut groups = Vec::with_capacity(request.group_ids.len());
-    for group in distinct(request.group_ids, Clone::clone) {
-        let mut response = described::DescribedGroup::default().with_group_id(group.clone());
-        if let Err(code) = listener.require_group(call, Operation::Describe, &group) {
-            call.push(&mut groups, response.with_error_code(code)).await;
-            continue;
-        }
+    let slots = &listener.broker.lists;
+    let sizes = &listener.broker.shares.sizes(request.group_ids.len()).await;
+    let with_operations = request.include_authorized_operations;
+    let items = distinct(request.group_ids, Clone::clone)
+        .into_iter()
+        .map(|group| {
+            slots.item(
+                group.clone(),
+                describe_one(listener, call, sizes, group, with_operations),
+            )
+        });
 
-        if request.include_authorized_operations {
-            response.authorized_operations = listener
-                .broker
-                .admission
-                .allowed_operations(&call.context, Resource::group(&group));
-        }
+    ShareGroupDescribeResponse::default().with_groups(call.push_all(slots, items).await)
+}
 
-        let result = match listener.broker.shares.describe(&group).await {
-            Ok(found) => response
-                .with_group_state(text(state(found.members.len())))
-                .with_group_epoch(found.epoch)
-                .with_assignment_epoch(found.epoch)
-                .with_assignor_name(text("simple"))
-                .with_members(
-                    found
-                        .members
-                        .into_iter()
-                        .map(|it| member(listener, call, it).with_member_epoch(found.epoch))
-                        .collect(),
-                ),
-            Err(failure) => response
-                .with_error_code(code(&failure))
-                .with_error_message(Some(text(failure.message))),
-        };
-        call.push(&mut groups, result).await;
+async fn describe_one(
+    listener: &ListenerState,
+    call: &Call,
+    sizes: &GroupSizes,
+    group: GroupId,
+    with_operations: bool,
+) -> described::DescribedGroup {
+    let mut response = described::DescribedGroup::default().with_group_id(group.clone());
+    if let Err(code) = listener.require_group(call, Operation::Describe, &group) {
+        return response.with_error_code(code);
     }
 
-    ShareGroupDescribeResponse::default().with_groups(groups)
+    if with_operations {
+        response.authorized_operations = listener
+            .broker
+            .admission
+            .allowed_operations(&call.context, Resource::group(&group));
+    }
+
+    match listener.broker.shares.describe_sized(&group, sizes).await {
+        Ok(found) => response
+            .with_group_state(text(state(found.members.len())))
+            .with_group_epoch(found.epoch)
+            .with_assignment_epoch(found.epoch)
+            .with_assignor_name(text("simple"))
+            .with_members(
+                found
+                    .members
+                    .into_iter()
+                    .map(|it| member(listener, call, it).with_member_epoch(found.epoch))
+                    .collect(),
+            ),
+        Err(failure) => response
+            .with_error_code(code(&failure))
+            .with_error_message(Some(text(failure.message))),
+    }
 }
 
 fn member(
@@ -243,21 +266,25 @@ pub(crate) async fn describe_offsets(
     call: &Call,
     request: ShareOffsetsRequest,
 ) -> EncodedResponse {
-    let mut groups = Vec::with_capacity(request.groups.len());
+    let slots = &listener.broker.lists;
+    let sizes = &listener.broker.shares.sizes(request.groups.len()).await;
     let key = |group: &RequestedGroup| (group.group_id.clone(), group.topics.clone());
-    for group in distinct(request.groups, key) {
-        let answer = GroupOffsets {
-            group_id: group.group_id.clone(),
-            ..GroupOffsets::default()
-        };
-        let answer = match group_offsets(listener, call, group).await {
-            Ok(topics) => GroupOffsets { topics, ..answer },
-            Err(error) => GroupOffsets { error, ..answer },
-        };
+    let items = distinct(request.groups, key).into_iter().map(|group| {
+        slots.item(group.group_id.clone(), async move {
+            let answer = GroupOffsets {
+                group_id: group.group_id.clone(),
+                ..GroupOffsets::default()
+            };
+            let answer = match group_offsets(listener, call, sizes, group).await {
+                Ok(topics) => GroupOffsets { topics, ..answer },
+                Err(error) => GroupOffsets { error, ..answer },
+            };
 
-        call.meter.add(offsets_bytes(&answer)).await;
-        groups.push(answer);
-    }
+            call.meter.add(offsets_bytes(&answer)).await;
+            answer
+        })
+    });
+    let groups = slots.run(items).collect().await;
 
     let partitions = || {
         groups
@@ -289,6 +316,7 @@ fn offsets_bytes(group: &GroupOffsets) -> usize {
 async fn group_offsets(
     listener: &ListenerState,
     call: &Call,
+    sizes: &GroupSizes,
     group: RequestedGroup,
 ) -> Result<Vec<TopicOffsets>, ShareError> {
     let shares = &listener.broker.shares;
@@ -297,7 +325,7 @@ async fn group_offsets(
         .require(call, Operation::Describe, Resource::group(&group.group_id))
         .map_err(denied)?;
 
-    let statuses = match shares.describe(&group.group_id).await {
+    let statuses = match shares.describe_sized(&group.group_id, sizes).await {
         Ok(description) => shares.statuses(&description).await,
         // As in Kafka, an unknown group has no offsets.
         Err(failure) if failure.code() == Code::GroupIdNotFound => Vec::new(),

@@ -4,6 +4,7 @@ use super::call::Call;
 use super::errors::{self, KafkaError, OK};
 use super::listener::{ListenerState, text};
 use super::metadata;
+use super::request_lists::reject_repeated;
 use raftline_kafka::error::ErrorCode;
 use raftline_kafka::kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use raftline_kafka::kafka_protocol::messages::create_partitions_response::CreatePartitionsTopicResult;
@@ -26,7 +27,7 @@ use raftline_services::cluster::Reason;
 use raftline_shard::image::TopicImage;
 use raftline_shard::topic_configs::{CONFIG_KEYS, effective};
 use raftline_shard::types::{ControllerCommand, ControllerReply};
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 
 /// Handles CreateTopics.
 pub(crate) async fn create(
@@ -34,19 +35,14 @@ pub(crate) async fn create(
     call: &Call,
     request: CreateTopicsRequest,
 ) -> CreateTopicsResponse {
-    let mut named: HashMap<TopicName, usize> = HashMap::new();
-    for topic in &request.topics {
-        *named.entry(topic.name.clone()).or_default() += 1;
-    }
-
     let slots = &listener.broker.lists;
-    let items = request.topics.into_iter().map(|topic| {
-        let is_repeated = named[&topic.name] > 1;
-        slots.item(
-            subject(&topic.name, request.validate_only),
-            creation_result(listener, call, topic, is_repeated, request.validate_only),
-        )
-    });
+    let items =
+        reject_repeated(request.topics, |topic| topic.name.clone()).map(|(topic, checked)| {
+            slots.item(
+                subject(&topic.name, request.validate_only),
+                creation_result(listener, call, topic, checked, request.validate_only),
+            )
+        });
 
     CreateTopicsResponse::default().with_topics(call.push_all(slots, items).await)
 }
@@ -64,16 +60,13 @@ async fn creation_result(
     listener: &ListenerState,
     call: &Call,
     topic: CreatableTopic,
-    is_repeated: bool,
+    checked: Result<(), KafkaError>,
     validate_only: bool,
 ) -> CreatableTopicResult {
     let admission = &listener.broker.admission;
     let name = topic.name.clone();
-    let created = if is_repeated {
-        Err(refused(
-            ErrorCode::InvalidRequest,
-            "the topic appears in the request more than once",
-        ))
+    let created = if let Err(error) = checked {
+        Err(error)
     } else if let Err(Denial(why)) = admission.require_create(&call.context, &name) {
         Err(refused(ErrorCode::TopicAuthorizationFailed, why))
     } else {
@@ -156,10 +149,14 @@ async fn create_one(
 
     let mut configs = BTreeMap::new();
     for config in topic.configs {
-        // A null value means the default.
-        if let Some(value) = config.value {
-            configs.insert(config.name.to_string(), value.to_string());
-        }
+        let Some(value) = config.value else {
+            let why = format!(
+                "config `{}` is null: give it a value, or omit it",
+                &*config.name
+            );
+            return Err(refused(ErrorCode::InvalidConfig, why));
+        };
+        configs.insert(config.name.to_string(), value.to_string());
     }
 
     let cluster = &listener.broker.cluster;
@@ -289,9 +286,26 @@ pub(crate) async fn delete(
     };
 
     let slots = &listener.broker.lists;
-    let items = topics.into_iter().map(|topic| {
-        let subject = (topic.name.clone(), topic.topic_id);
-        slots.item(subject, delete_one(listener, call, topic))
+    let key = |topic: &DeleteTopicState| (topic.name.clone(), topic.topic_id);
+    let items = reject_repeated(topics, key).map(|(topic, mut checked)| {
+        if topic.name.is_some() != topic.topic_id.is_nil() {
+            checked = Err(errors::invalid(
+                "specify the topic either by its name or by its id",
+            ));
+        }
+
+        slots.item(key(&topic), async move {
+            if checked.is_ok() {
+                return delete_one(listener, call, topic).await;
+            }
+
+            let (error, why) = errors::outcome(checked);
+            DeletableTopicResult::default()
+                .with_name(topic.name)
+                .with_topic_id(topic.topic_id)
+                .with_error_code(error)
+                .with_error_message(why)
+        })
     });
 
     DeleteTopicsResponse::default().with_responses(call.push_all(slots, items).await)
@@ -386,12 +400,13 @@ pub(crate) async fn add_partitions(
     request: CreatePartitionsRequest,
 ) -> CreatePartitionsResponse {
     let slots = &listener.broker.lists;
-    let items = request.topics.into_iter().map(|topic| {
-        slots.item(
-            subject(&topic.name, request.validate_only),
-            add_to_topic(listener, call, topic, request.validate_only),
-        )
-    });
+    let items =
+        reject_repeated(request.topics, |topic| topic.name.clone()).map(|(topic, checked)| {
+            slots.item(
+                subject(&topic.name, request.validate_only),
+                add_to_topic(listener, call, topic, checked, request.validate_only),
+            )
+        });
 
     CreatePartitionsResponse::default().with_results(call.push_all(slots, items).await)
 }
@@ -400,12 +415,13 @@ async fn add_to_topic(
     listener: &ListenerState,
     call: &Call,
     topic: CreatePartitionsTopic,
+    checked: Result<(), KafkaError>,
     validate_only: bool,
 ) -> CreatePartitionsTopicResult {
     let there = metadata::topic(listener, &topic.name).map(|image| image.partitions.len());
     let count = u32::try_from(topic.count).unwrap_or(0);
-    let done = if let Err(denied) =
-        listener.require(call, Operation::Alter, Resource::topic(&topic.name))
+    let done = if let Err(denied) = checked
+        .and_then(|()| listener.require(call, Operation::Alter, Resource::topic(&topic.name)))
     {
         Err(denied)
     } else if there.is_some_and(|there| usize::try_from(count).is_ok_and(|count| count <= there)) {
@@ -416,6 +432,9 @@ async fn add_to_topic(
             topic.count
         );
         Err(refused(ErrorCode::InvalidPartitions, why))
+    } else if there.is_some() && topic.assignments.as_ref().is_some_and(Vec::is_empty) {
+        let why = "the assignment is empty: list the replicas of each new partition, or omit it";
+        Err(refused(ErrorCode::InvalidReplicaAssignment, why))
     } else {
         let wanted = topic
             .assignments

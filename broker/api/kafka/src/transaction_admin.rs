@@ -23,6 +23,7 @@ use raftline_proto::access::Operation::{Describe, Read};
 use raftline_proto::access::Resource;
 use raftline_proto::time::Timestamp;
 use raftline_services::transactions::{ProducerSummary, Reach};
+use raftline_shard::controller::topic_names::check_topic_name;
 use std::collections::HashSet;
 use std::sync::Arc;
 
@@ -34,21 +35,24 @@ const UNUSED_STATES: [&str; 2] = ["Dead", "PrepareEpochFence"];
 pub(crate) async fn describe_producers(
     listener: &ListenerState,
     call: &Call,
-    request: m::DescribeProducersRequest,
+    mut request: m::DescribeProducersRequest,
 ) -> m::DescribeProducersResponse {
-    let mut results = Vec::new();
+    // Repeating one partition could otherwise make the response arbitrarily large.
     let mut seen = HashSet::new();
+    for topic in &mut request.topics {
+        topic
+            .partition_indexes
+            .retain(|index| seen.insert((topic.name.clone(), *index)));
+    }
+
+    let mut results = Vec::new();
     for topic in &request.topics {
         for index in &topic.partition_indexes {
             let describing = async {
+                check_topic_name(&topic.name).or(Err(ErrorCode::InvalidTopicException))?;
                 listener.require_topic(call, Read, &topic.name)?;
                 let image = metadata::topic(listener, &topic.name);
                 let group = metadata::hosted_partition(listener, image.as_deref(), *index)?.group;
-
-                // Repeating one partition could otherwise make the response arbitrarily large.
-                if !seen.insert(group) {
-                    return Err(ErrorCode::InvalidRequest);
-                }
 
                 let producers = listener
                     .broker
@@ -92,27 +96,36 @@ pub(crate) async fn describe(
     call: &Call,
     request: m::DescribeTransactionsRequest,
 ) -> m::DescribeTransactionsResponse {
-    let mut states = Vec::new();
-    for id in distinct(request.transactional_ids, Clone::clone) {
-        let found = match listener.require(call, Describe, Resource::transactional_id(&id)) {
-            Ok(()) => listener
-                .broker
-                .transactions
-                .describe(&id, Reach::Local)
-                .await
-                .map_err(|it| it.code()),
-            Err((denied, _)) => Err(denied.code()),
-        };
+    let slots = &listener.broker.lists;
+    let ids = distinct(request.transactional_ids, Clone::clone);
+    let items = ids
+        .into_iter()
+        .map(|id| slots.item(id.clone(), describe_one(listener, call, id)));
 
-        let state = match found {
-            Ok(transaction) => description(listener, call, &transaction),
-            Err(code) => described::TransactionState::default().with_error_code(code),
-        };
-        call.push(&mut states, state.with_transactional_id(id))
-            .await;
-    }
+    m::DescribeTransactionsResponse::default()
+        .with_transaction_states(call.push_all(slots, items).await)
+}
 
-    m::DescribeTransactionsResponse::default().with_transaction_states(states)
+async fn describe_one(
+    listener: &ListenerState,
+    call: &Call,
+    id: m::TransactionalId,
+) -> described::TransactionState {
+    let found = match listener.require(call, Describe, Resource::transactional_id(&id)) {
+        Ok(()) => listener
+            .broker
+            .transactions
+            .describe(&id, Reach::Local)
+            .await
+            .map_err(|it| it.code()),
+        Err((denied, _)) => Err(denied.code()),
+    };
+
+    let state = match found {
+        Ok(transaction) => description(listener, call, &transaction),
+        Err(code) => described::TransactionState::default().with_error_code(code),
+    };
+    state.with_transactional_id(id)
 }
 
 fn description(
@@ -240,46 +253,58 @@ pub(crate) async fn abort(
     _: &Call,
     request: m::WriteTxnMarkersRequest,
 ) -> m::WriteTxnMarkersResponse {
-    let mut codes = Vec::new();
+    let slots = &listener.broker.lists;
+    let mut places = Vec::new();
     for marker in &request.markers {
-        let partitions = marker
-            .topics
-            .iter()
-            .flat_map(|it| it.partition_indexes.iter().map(move |at| (it, *at)));
-
-        for (topic, index) in partitions.collect::<Vec<_>>() {
-            let aborting = async {
-                let sender = producer(marker.producer_id, marker.producer_epoch).ok();
-                let sender = sender
-                    .filter(|_| !marker.transaction_result)
-                    .ok_or(ErrorCode::InvalidRequest.code())?;
-                let image = metadata::topic(listener, &topic.name);
-                let group = metadata::hosted_partition(listener, image.as_deref(), index)
-                    .map_err(ErrorCode::code)?
-                    .group;
-                let partition = Participant {
-                    topic: topic.name.to_string(),
-                    partition: index,
-                    group,
-                };
-
-                let epoch = u32::try_from(marker.coordinator_epoch).unwrap_or(0);
-                let aborted = listener
-                    .broker
-                    .transactions
-                    .abort_in_partition(&partition, sender, epoch)
-                    .await;
-
-                aborted.map_err(|error| match error.is_retriable() {
-                    true => ErrorCode::NotLeaderOrFollower.code(),
-                    false => code(error, false),
-                })
-            };
-
-            codes.push(aborting.await.err().unwrap_or(OK));
+        for topic in &marker.topics {
+            places.extend(
+                topic
+                    .partition_indexes
+                    .iter()
+                    .map(|index| (marker, &topic.name, *index)),
+            );
         }
     }
 
-    let mut codes = codes.into_iter();
-    written_markers(&request, || codes.next().unwrap_or(OK))
+    let items = places.into_iter().map(|(marker, topic, index)| {
+        slots.item((topic, index), abort_one(listener, marker, topic, index))
+    });
+    let mut results = slots.run(items).collect().await.into_iter();
+
+    written_markers(&request, || {
+        results.next().and_then(Result::err).unwrap_or(OK)
+    })
+}
+
+async fn abort_one(
+    listener: &ListenerState,
+    marker: &m::write_txn_markers_request::WritableTxnMarker,
+    topic: &str,
+    index: i32,
+) -> Result<(), i16> {
+    let sender = producer(marker.producer_id, marker.producer_epoch).ok();
+    let sender = sender
+        .filter(|_| !marker.transaction_result)
+        .ok_or(ErrorCode::InvalidRequest.code())?;
+    let image = metadata::topic(listener, topic);
+    let group = metadata::hosted_partition(listener, image.as_deref(), index)
+        .map_err(ErrorCode::code)?
+        .group;
+    let partition = Participant {
+        topic: topic.to_owned(),
+        partition: index,
+        group,
+    };
+
+    let epoch = u32::try_from(marker.coordinator_epoch).unwrap_or(0);
+    let aborted = listener
+        .broker
+        .transactions
+        .abort_in_partition(&partition, sender, epoch)
+        .await;
+
+    aborted.map_err(|error| match error.is_retriable() {
+        true => ErrorCode::NotLeaderOrFollower.code(),
+        false => code(error, false),
+    })
 }

@@ -345,6 +345,11 @@ pub(crate) async fn commit_offsets(
         return offsets_response(&request, |_| code);
     }
 
+    // Verifying the commit would add a partition to the transaction.
+    if request.group_id.is_empty() {
+        return offsets_response(&request, |_| GroupError::InvalidGroupId.code());
+    }
+
     let has_ids = call.version() >= TXN_OFFSET_IDS_FROM;
     let topics = request
         .topics
@@ -443,13 +448,10 @@ fn commit_code(refusal: Refusal<GroupError>, version: i16) -> i16 {
 
 /// Converts a request's producer id and epoch, which must not be negative.
 pub(crate) fn producer(id: m::ProducerId, epoch: i16) -> Result<Producer, TransactionError> {
-    let converted = u64::try_from(id.0).ok().zip(u16::try_from(epoch).ok());
-    converted
-        .map(|(id, epoch)| Producer {
-            id: ProducerId(id),
-            epoch,
-        })
-        .ok_or(TransactionError::WrongProducerId)
+    Ok(Producer {
+        id: ProducerId(u64::try_from(id.0).or(Err(TransactionError::WrongProducerId))?),
+        epoch: u16::try_from(epoch).or(Err(TransactionError::Fenced))?,
+    })
 }
 
 /// Returns a producer's id and epoch for a response, or -1 for both.

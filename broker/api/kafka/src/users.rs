@@ -167,6 +167,13 @@ fn changes(
     user: &str,
     asked: &[CredentialChange<'_>],
 ) -> Result<Vec<AccessRecord>, KafkaError> {
+    if user.is_empty() {
+        return Err((
+            ErrorCode::UnacceptableCredential,
+            "the user's name is empty".into(),
+        ));
+    }
+
     let unacceptable =
         |error: InvalidAccess| (ErrorCode::UnacceptableCredential, error.to_string());
     let changes = asked.iter().enumerate().map(|(at, &(code, new))| {

@@ -3,6 +3,8 @@
 mod links;
 mod schemas;
 
+use bytes::Bytes;
+use prost::Message as _;
 use raftline_engine::threads::controller::{Reason, Refused};
 use raftline_proto::ids::{
     Incarnation, Index, NodeId, Offset, PartitionIndex, ProducerId, SchemaId, Term, TopicId,
@@ -40,6 +42,28 @@ pub(crate) fn decode_broker(broker: pb::RegisterBroker) -> BrokerRecord {
         rack: broker.rack,
         machines: broker.machines.into_iter().collect_set(),
     }
+}
+
+/// Encodes a command for the stream of [machine calls](crate::machine_stream), which names the cluster itself.
+pub fn encode_call(command: ControllerCommand) -> Bytes {
+    encode_command(String::new(), command)
+        .encode_to_vec()
+        .into()
+}
+
+/// Decodes the result of [`encode_call`].
+pub fn decode_call(call: Bytes) -> Option<ControllerCommand> {
+    decode_command(pb::CoordinateRequest::decode(call).ok()?)
+}
+
+/// Encodes the controller's answer to a call.
+pub fn encode_answer(decided: Result<ControllerReply, Refused>) -> Bytes {
+    encode_reply(decided).encode_to_vec().into()
+}
+
+/// Decodes the result of [`encode_answer`].
+pub fn decode_answer(answer: Bytes) -> Option<Result<ControllerReply, Refused>> {
+    decode_reply(pb::CoordinateReply::decode(answer).ok()?)
 }
 
 pub(crate) fn encode_command(

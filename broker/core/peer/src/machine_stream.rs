@@ -33,6 +33,8 @@ impl CallKind {
     pub const REDIS: Self = Self(2);
     pub const SHARE: Self = Self(3);
     pub const APPLICATION: Self = Self(4);
+    /// A command to the controller, from feature level 18. See [`crate::controller_requests::encode_call`].
+    pub const CONTROLLER: Self = Self(5);
 
     /// Returns the kind of a received call. Brokers below feature level 16 send and read only the flags.
     pub const fn of(call: &Call) -> Self {

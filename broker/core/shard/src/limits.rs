@@ -37,7 +37,7 @@ pub const UPLOAD_WAIT_MAX: Duration = Duration::from_secs(3600);
 pub const URGENT_UPLOAD_WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// The maximum number of controller commands that wait for their reply.
-pub const PARKED_COMMANDS_MAX: usize = 1_024;
+pub const PARKED_COMMANDS_MAX: usize = 2_048;
 
 /// The number of producer ids that a broker allocates at once, since each allocation is a metadata change. The unused
 /// ids of a block are lost when the broker stops.

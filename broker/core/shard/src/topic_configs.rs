@@ -173,6 +173,20 @@ impl ConfigKey {
         }
     }
 
+    /// Returns a value as Kafka reports it: trimmed, with a boolean in lower case and each item of a list once.
+    #[must_use]
+    pub fn normalized(&self, text: &str) -> String {
+        let text = text.trim();
+        let normal = match self.kind {
+            ConfigKind::Boolean => Some(text.to_ascii_lowercase()),
+            ConfigKind::Int | ConfigKind::Long => text.parse::<i64>().ok().map(|it| it.to_string()),
+            ConfigKind::List => changed_list(self, "", text, ListChange::Append),
+            ConfigKind::Double | ConfigKind::Text => None,
+        };
+
+        normal.unwrap_or_else(|| text.to_owned())
+    }
+
     fn integer(&self, configs: &BTreeMap<String, String>) -> Option<i64> {
         self.parsed(configs)
     }
@@ -351,10 +365,10 @@ pub(crate) fn invalid(name: &str, value: &str, fault: ConfigFault) -> Controller
 /// Returns the topic's value of `key`, or the default if it is unset.
 #[must_use]
 pub fn effective(key: &ConfigKey, configs: &BTreeMap<String, String>, replicas: usize) -> String {
-    configs
-        .get(key.name)
-        .cloned()
-        .unwrap_or_else(|| key.default_for(configs, replicas))
+    match configs.get(key.name) {
+        Some(value) => key.normalized(value),
+        None => key.default_for(configs, replicas),
+    }
 }
 
 /// A topic's configs, parsed into the form that the shard uses.

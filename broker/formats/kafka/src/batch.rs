@@ -10,9 +10,7 @@ use raftline_proto::batch::{BatchError, Codec, RecordError};
 #[must_use]
 pub const fn error_code(error: &BatchError) -> ErrorCode {
     match error {
-        BatchError::Truncated { .. } | BatchError::Length { .. } | BatchError::Crc { .. } => {
-            ErrorCode::CorruptMessage
-        }
+        BatchError::Length { .. } | BatchError::Crc { .. } => ErrorCode::CorruptMessage,
         BatchError::TooLarge { .. } | BatchError::UnpackedTooLarge { .. } => {
             ErrorCode::MessageTooLarge
         }
@@ -23,7 +21,8 @@ pub const fn error_code(error: &BatchError) -> ErrorCode {
             ..
         } => ErrorCode::InvalidTimestamp,
         // The client built the batch this way (a second batch, an old record format), so a retry cannot help.
-        BatchError::Trailing { .. }
+        BatchError::Truncated { .. }
+        | BatchError::Trailing { .. }
         | BatchError::Magic { .. }
         | BatchError::BaseOffset { .. }
         | BatchError::RecordCount { .. }

@@ -241,6 +241,8 @@ fn http2_server() -> Server {
         .initial_connection_window_size(limits::HTTP2_CONNECTION_WINDOW_BYTES)
         .max_frame_size(limits::HTTP2_FRAME_BYTES)
         .max_concurrent_streams(limits::STREAMS_PER_CONNECTION_MAX)
+        // A client may cancel all its calls at once. By default, more than 20 would close its connection.
+        .http2_max_pending_accept_reset_streams(Some(limits::STREAMS_PER_CONNECTION_MAX as usize))
         .http2_keepalive_interval(Some(limits::SERVER_PING_INTERVAL))
         .http2_keepalive_timeout(Some(limits::SERVER_PING_TIMEOUT))
 }

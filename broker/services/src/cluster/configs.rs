@@ -78,7 +78,7 @@ impl Cluster {
     pub async fn replace_configs(
         &self,
         owner: ConfigOwner<'_>,
-        wanted: BTreeMap<String, Option<String>>,
+        wanted: BTreeMap<String, String>,
         validate_only: bool,
     ) -> Result<(), TopicError> {
         let mut configs: BTreeMap<_, _> = self
@@ -86,7 +86,7 @@ impl Cluster {
             .into_keys()
             .map(|name| (name, None))
             .collect_map();
-        configs.extend(wanted);
+        configs.extend(wanted.into_iter().map(|(name, value)| (name, Some(value))));
         self.change_configs(owner, configs, validate_only).await
     }
 

@@ -1,6 +1,7 @@
 //! Routes requests to the coordinator of a consumer group, on whichever broker it runs.
 
 use super::GroupCoordinators;
+use super::GroupReader;
 use crate::cluster::Cluster;
 use crate::forward::Forwarder;
 use crate::limits;
@@ -109,9 +110,14 @@ impl GroupRouter {
     /// 1. A member is assigned its partitions.
     /// 2. The coordinator moves, and the old one rejects the member's `OffsetFetch`.
     /// 3. The member finds the new coordinator and heartbeats, but reads nothing until the next rebalance.
-    pub async fn fetch_offsets_anywhere(&self, fetch: OffsetFetch, deadline: Monotonic) -> Answer {
+    pub async fn fetch_offsets_anywhere(
+        &self,
+        reader: &GroupReader<'_>,
+        fetch: OffsetFetch,
+        deadline: Monotonic,
+    ) -> Answer {
         let request = GroupRequest::OffsetFetch(fetch);
-        let answer = self.groups.ask(request.clone()).await;
+        let answer = reader.ask(request.clone()).await;
         if answer != Err(GroupError::NotCoordinator) {
             return answer;
         }

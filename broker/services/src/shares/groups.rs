@@ -2,6 +2,7 @@
 
 use super::{ShareGroups, not_leader, unavailable, unexpected};
 use crate::audit::{self, changes};
+use crate::limits::DESCRIPTIONS_AT_ONCE;
 use crate::limits::{
     SHARE_CALLS_AT_ONCE, SHARE_HEARTBEAT_GRACE, SHARE_LOOKUP_WAIT, SHARE_PREPARE_WAIT,
     SHARE_TOPIC_POLL_INTERVAL,
@@ -29,6 +30,28 @@ use serde_json::json;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
+
+/// The share of the limit on descriptions that a group of unknown size takes: that of the most members.
+pub(super) const DESCRIPTION_WEIGHT: u32 = 1000;
+
+/// The member counts of all share groups, sorted by id. Empty if they are unknown.
+#[derive(Debug)]
+pub struct GroupSizes(Vec<Listing>);
+
+static NO_SIZES: GroupSizes = GroupSizes(Vec::new());
+
+impl GroupSizes {
+    fn weight(&self, group: &str) -> u32 {
+        let members = match self.0.binary_search_by(|it| it.group.as_str().cmp(group)) {
+            Ok(position) => self.0[position].members,
+            Err(_) if self.0.is_empty() => DESCRIPTION_WEIGHT,
+            Err(_) => 0,
+        };
+
+        // A description also has the group's partitions.
+        members.clamp(DESCRIPTION_WEIGHT / 100, DESCRIPTION_WEIGHT)
+    }
+}
 
 /// The response to a heartbeat.
 #[derive(Clone, Debug)]
@@ -110,15 +133,19 @@ impl ShareGroups {
             let answer = if joins {
                 self.ask_creating(group, operation).await
             } else {
-                self.ask(group, operation, false).await
+                let answer = self.ask(group, operation, false).await;
+                answer.map_err(|failure| match failure.code() {
+                    // This error makes the member join again, which creates the group.
+                    Code::GroupIdNotFound => Failure::new(Code::UnknownMemberId, failure.message),
+                    _ => failure,
+                })
             };
             let Response::Membership(membership) = answer? else {
                 return Err(unexpected());
             };
 
-            let preparing = stream::iter(membership.unprepared).for_each_concurrent(
-                SHARE_CALLS_AT_ONCE,
-                |partition| async move {
+            let preparations = membership.unprepared.into_iter().map(|partition| {
+                self.lists.item(partition, async move {
                     let call = Call::Prepare(QueueName {
                         group: group.into(),
                         partition: Some(partition),
@@ -127,9 +154,10 @@ impl ShareGroups {
                     if let Ok((_, target)) = self.locate(partition) {
                         drop(self.deliver(target, &call).await);
                     }
-                },
-            );
+                })
+            });
 
+            let preparing = self.lists.run(preparations).collect();
             drop(timeout(SHARE_PREPARE_WAIT, preparing).await);
             let interval_max = if membership.awaits_topic {
                 SHARE_TOPIC_POLL_INTERVAL
@@ -173,8 +201,26 @@ impl ShareGroups {
         self: &'a Arc<Self>,
         group: &'a str,
     ) -> BoxFuture<'a, Result<Description, Failure>> {
+        self.describe_sized(group, &NO_SIZES)
+    }
+
+    /// Looks up the sizes of all groups, if that pays for a request that describes `count` of them.
+    pub async fn sizes(self: &Arc<Self>, count: usize) -> GroupSizes {
+        let mut listings = Vec::new();
+        if count > DESCRIPTIONS_AT_ONCE {
+            listings = Box::pin(self.list()).await.unwrap_or_default();
+        }
+        GroupSizes(listings)
+    }
+
+    /// Works like [`ShareGroups::describe`]. Many groups that are known to be small can be described at a time.
+    pub fn describe_sized<'a>(
+        self: &'a Arc<Self>,
+        group: &'a str,
+        sizes: &'a GroupSizes,
+    ) -> BoxFuture<'a, Result<Description, Failure>> {
         Box::pin(async move {
-            let _building = self.descriptions.acquire().await;
+            let _building = self.descriptions.acquire_many(sizes.weight(group)).await;
             match self
                 .ask(group, Operation::Describe(Empty {}), false)
                 .await?
@@ -461,7 +507,7 @@ impl ShareGroups {
         self: &Arc<Self>,
         is_asked: impl Fn(GroupId) -> bool,
     ) -> Result<Vec<Listing>, Failure> {
-        let _building = self.descriptions.acquire().await;
+        let _building = self.descriptions.acquire_many(DESCRIPTION_WEIGHT).await;
         let call = Call::Coordinator(Request {
             operation: Some(Operation::List(Empty {})),
             ..Request::default()

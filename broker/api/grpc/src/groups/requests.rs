@@ -301,9 +301,12 @@ pub(crate) async fn commit_offsets(
     request: CommitOffsetsRequest,
 ) -> Result<CommitOffsetsReply, Error> {
     let submit = |commit| async {
-        Ok(ask(broker, context, GroupRequest::OffsetCommit(commit))
-            .await?
-            .answer)
+        let asked = ask(broker, context, GroupRequest::OffsetCommit(commit)).await?;
+        Ok(match asked.answer {
+            // Only a member's commit needs an existing group. The member must join again.
+            Err(GroupError::GroupIdNotFound) => Err(GroupError::UnknownMemberId),
+            answer => answer,
+        })
     };
     commit_with(broker, context, request, submit).await
 }

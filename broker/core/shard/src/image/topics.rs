@@ -11,6 +11,9 @@ use raftline_proto::metadata::PartitionRecord;
 use raftline_proto::ordering::CollectOrdered;
 use rpds::RedBlackTreeMapSync;
 
+/// The most topics for which a debug build checks the list of changes.
+const CHECKED_TOPICS_MAX: usize = 100;
+
 /// All topics, indexed by id and by name. Clones share their common structure.
 #[derive(Clone, Default)]
 pub struct Topics {
@@ -161,8 +164,9 @@ impl Topics {
                 .collect_set()
         };
 
+        // The check visits every topic, which would make a long list of changes quadratic.
         debug_assert!(
-            self.differs_only_in(before, &changed),
+            self.len() > CHECKED_TOPICS_MAX || self.differs_only_in(before, &changed),
             "the topics must be a later state of `before`"
         );
 

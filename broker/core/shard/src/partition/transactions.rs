@@ -121,11 +121,15 @@ impl Partition {
         precondition: Precondition,
         term: Term,
     ) -> Result<(), ProduceError> {
-        let open_in = self
-            .producers
-            .head(stamp.id)
-            .filter(|head| head.is_open)
-            .map(|head| head.epoch);
+        let head = self.producers.head(stamp.id);
+        if precondition == Precondition::NewProducer && head.is_none() && stamp.base_sequence != 0 {
+            return Err(ProduceError::OutOfOrderSequence {
+                expected: 0,
+                found: stamp.base_sequence,
+            });
+        }
+
+        let open_in = head.filter(|head| head.is_open).map(|head| head.epoch);
         if role == BatchRole::Plain {
             return open_in.map_or(Ok(()), |_| Err(ProduceError::TransactionState));
         }

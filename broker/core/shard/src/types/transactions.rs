@@ -23,6 +23,9 @@ pub enum Precondition {
     /// The marker's epoch is above that of its transaction, so a producer that already has this epoch is in a later
     /// transaction (KIP-1228).
     RaisesEpoch,
+    /// The producer has only just sent its first batch, so the partition cannot have forgotten it. If that batch is
+    /// missing, later ones must wait for it.
+    NewProducer,
     /// The batch is appended only if its first record gets this offset.
     NextOffset(Offset),
     /// The marker is appended only if its producer's open transaction starts at this offset.

@@ -47,6 +47,10 @@ pub(super) struct ConsumerGroup {
     /// Deadlines by member id. Invariant: one entry for each member in `state`.
     sessions: BTreeMap<String, Session>,
     tracker: TopicTracker,
+    /// When this leader last computed the target assignment.
+    assigned_at: Option<Monotonic>,
+    /// Whether a heartbeat has left the target assignment stale. Its member soon sends another, which computes it.
+    is_assignment_deferred: bool,
 }
 
 /// The deadlines after which a member is removed.
@@ -71,6 +75,8 @@ impl ConsumerGroup {
             state,
             sessions,
             tracker: following,
+            assigned_at: None,
+            is_assignment_deferred: false,
         }
     }
 
@@ -105,6 +111,8 @@ impl ConsumerGroup {
             state: state.clone(),
             sessions,
             tracker: following,
+            assigned_at: None,
+            is_assignment_deferred: false,
         }
     }
 

@@ -203,8 +203,7 @@ impl LeaderContext<'_> {
 
     /// Returns when an offset expires that is committed now with its own retention time, if that time can be stored.
     pub(super) fn expiry_time(&self, retention_ms: i64) -> Option<Timestamp> {
-        let image = self.turn.config.group_configs.as_ref()?.0();
-        if image.feature_level < OFFSET_RETENTION_LEVEL {
+        if self.turn.config.feature_level() < OFFSET_RETENTION_LEVEL {
             return None;
         }
 

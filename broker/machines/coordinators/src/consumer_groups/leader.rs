@@ -584,7 +584,7 @@ impl LeaderContext<'_> {
         {
             return Ok(false);
         }
-        let Some(migrating) = group.to_migrated() else {
+        let Some(migrating) = group.to_migrated(self.turn.config) else {
             return Ok(false);
         };
         if group.members_len() >= self.turn.config.members_max.min(MEMBERS_MAX) {

@@ -1,5 +1,7 @@
 //! The group coordinator's configuration and limits. Each limit names the Kafka error returned for exceeding it.
 
+use alloc::collections::BTreeMap;
+use alloc::string::{String, ToString};
 use alloc::sync::Arc;
 use core::fmt;
 use core::time::Duration;
@@ -9,7 +11,7 @@ use raftline_shard::controller::group_configs::{
     CONSUMER_HEARTBEAT_INTERVAL, CONSUMER_SESSION_TIMEOUT, own_duration,
 };
 use raftline_shard::image::MetadataImage;
-use raftline_shard::limits::ROW_TIMES_LEVEL;
+use raftline_shard::limits::{CLUSTER_PARTITIONS_MAX, ROW_TIMES_LEVEL};
 use raftline_shard::topic_configs::ConfigKey;
 
 /// The operator's settings. Each field names the equivalent Kafka config.
@@ -140,6 +142,35 @@ impl GroupsConfig {
             .min(self.session_timeout_of(group) / 2)
     }
 
+    /// Returns the group configs whose built-in defaults these settings replace.
+    #[must_use]
+    pub fn group_defaults(&self) -> BTreeMap<String, String> {
+        let times = [
+            (&CONSUMER_SESSION_TIMEOUT, self.consumer_session_timeout),
+            (
+                &CONSUMER_HEARTBEAT_INTERVAL,
+                self.consumer_heartbeat_interval,
+            ),
+        ];
+
+        let mut defaults = BTreeMap::new();
+        for (key, time) in times {
+            let value = time.as_millis().to_string();
+            if value != key.default_for(&BTreeMap::new(), 1) {
+                defaults.insert(key.name.into(), value);
+            }
+        }
+        defaults
+    }
+
+    /// Returns the cluster's feature level, or 0 if it is unknown.
+    #[must_use]
+    pub fn feature_level(&self) -> u32 {
+        self.group_configs
+            .as_ref()
+            .map_or(0, |source| source.0().feature_level)
+    }
+
     fn own_duration(&self, group: &str, key: &ConfigKey) -> Option<Duration> {
         let image = self.group_configs.as_ref()?.0();
         own_duration(image.group_configs.get(group)?, key)
@@ -201,18 +232,17 @@ pub const MEMBER_BYTES_MAX: usize = 1 << 20;
 /// `UNKNOWN_SERVER_ERROR` for SyncGroup.
 pub const GROUP_BYTES_MAX: usize = 4 << 20;
 
-/// The most partitions in one OffsetCommit or OffsetDelete, and the most repeated ones in an OffsetFetch. Error:
-/// `INVALID_REQUEST`.
-pub const REQUEST_PARTITIONS_MAX: usize = 10_000;
+/// The most partitions in one request for offsets. Error: `INVALID_REQUEST`.
+pub const REQUEST_PARTITIONS_MAX: usize = CLUSTER_PARTITIONS_MAX;
 
-/// The most partitions in one OffsetFetch. Error: `INVALID_REQUEST`.
-pub const FETCHED_PARTITIONS_MAX: usize = raftline_shard::limits::CLUSTER_PARTITIONS_MAX;
+/// The most partitions that one OffsetFetch repeats. Error: `INVALID_REQUEST`.
+pub const REPEATED_PARTITIONS_MAX: usize = 10_000;
 
 /// The feature level from which an offset keeps the retention time of its commit.
 pub const OFFSET_RETENTION_LEVEL: u32 = 18;
 
 /// The most committed offsets of one group. Error: `INVALID_COMMIT_OFFSET_SIZE`.
-pub const GROUP_OFFSETS_MAX: usize = 100_000;
+pub const GROUP_OFFSETS_MAX: usize = CLUSTER_PARTITIONS_MAX;
 
 /// The longest metadata string of a committed offset, regardless of the configuration.
 pub const OFFSET_METADATA_BYTES_MAX: usize = 32_767;
@@ -220,8 +250,21 @@ pub const OFFSET_METADATA_BYTES_MAX: usize = 32_767;
 /// The most members in one LeaveGroup. Error: `INVALID_REQUEST`.
 pub const LEAVING_MAX: usize = MEMBERS_MAX;
 
-/// The most topics that a KIP-848 member subscribes to by name. Error: `INVALID_REQUEST`.
-pub const SUBSCRIBED_TOPICS_MAX: usize = 2_000;
+/// The largest size of the topics that a KIP-848 member subscribes to by name. It keeps the member's records small
+/// enough for one log entry. Error: `INVALID_REQUEST`.
+pub const SUBSCRIPTION_BYTES_MAX: usize = 3 << 20;
+
+/// The size that each topic of a subscription has besides its name.
+pub const SUBSCRIBED_TOPIC_BYTES: usize = 32;
+
+/// The most topics that fit [`SUBSCRIPTION_BYTES_MAX`].
+pub const SUBSCRIBED_TOPICS_MAX: usize = SUBSCRIPTION_BYTES_MAX / SUBSCRIBED_TOPIC_BYTES;
+
+/// The feature level from which a subscription may name more than [`SHORT_SUBSCRIPTION_TOPICS_MAX`] topics.
+pub const LONG_SUBSCRIPTIONS_LEVEL: u32 = 18;
+
+/// The most topics in a subscription that a broker of an earlier release can load.
+pub const SHORT_SUBSCRIPTION_TOPICS_MAX: usize = 2_000;
 
 /// The most topics that one regular expression subscribes to. Error: `INVALID_REGULAR_EXPRESSION`.
 pub const MATCHED_TOPICS_MAX: usize = 10_000;
@@ -291,6 +334,13 @@ const _: () = assert!(
 
 /// The heartbeat interval while partitions move between members. It is short because each step needs a heartbeat.
 pub const RECONCILING_HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
+
+/// A KIP-848 group with this many members computes its target assignment at most once in [`ASSIGNMENT_INTERVAL`]. Each
+/// computation visits all members, so one for each join would take quadratic time.
+pub const LARGE_GROUP_MEMBERS: usize = 32;
+
+/// The shortest time between two target assignments of a large group.
+pub const ASSIGNMENT_INTERVAL: Duration = RECONCILING_HEARTBEAT_INTERVAL;
 
 /// The most offsets that open transactions have pending in one partition of `__consumer_offsets`. Error:
 /// `INVALID_COMMIT_OFFSET_SIZE`.

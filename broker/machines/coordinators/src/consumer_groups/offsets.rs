@@ -271,7 +271,10 @@ impl LeaderContext<'_> {
             Some(ProtocolState::Consumer(group)) => group.check_commit(commit),
             // The group has only offsets, or this commit creates it.
             None if commit.generation < 0 => Ok(()),
-            None => Err(GroupError::IllegalGeneration),
+            None if self.turn.log.has_planned_offsets(self.store, &commit.group) => {
+                Err(GroupError::UnknownMemberId)
+            }
+            None => Err(GroupError::GroupIdNotFound),
         }
     }
 
@@ -296,9 +299,6 @@ impl LeaderContext<'_> {
         match self.check_commit(commit) {
             // The member belongs to the current generation, and only waits for its assignment.
             Err(GroupError::RebalanceInProgress) => Ok(()),
-            Err(GroupError::IllegalGeneration) if !self.exists(&commit.group) => {
-                Err(GroupError::GroupIdNotFound)
-            }
             checked => checked,
         }
     }

@@ -3,9 +3,10 @@
 
 use super::assignor::Assignor;
 use super::limits::{
-    ASSIGNED_PARTITIONS_MAX, ASSIGNED_TOPICS_MAX, FETCHED_PARTITIONS_MAX, GroupsConfig,
-    LEAVING_MAX, MEMBER_BYTES_MAX, MEMBERS_MAX, PROTOCOLS_MAX, REQUEST_PARTITIONS_MAX,
-    SUBSCRIBED_TOPICS_MAX,
+    ASSIGNED_PARTITIONS_MAX, ASSIGNED_TOPICS_MAX, GroupsConfig, LEAVING_MAX,
+    LONG_SUBSCRIPTIONS_LEVEL, MEMBER_BYTES_MAX, MEMBERS_MAX, PROTOCOLS_MAX,
+    REPEATED_PARTITIONS_MAX, REQUEST_PARTITIONS_MAX, SHORT_SUBSCRIPTION_TOPICS_MAX,
+    SUBSCRIBED_TOPIC_BYTES, SUBSCRIPTION_BYTES_MAX,
 };
 use super::names::{check_group, check_member_id, check_name, check_optional_name};
 use super::types::{
@@ -13,9 +14,12 @@ use super::types::{
     SyncGroup, TopicPartition,
 };
 use alloc::collections::BTreeSet;
+use alloc::format;
+use alloc::string::String;
 use core::time::Duration;
 use raftline_proto::limits::TOPIC_NAME_BYTES_MAX;
 use raftline_proto::ordering::CollectOrdered;
+use raftline_shard::upgrade_hint::upgrade_hint;
 
 /// Validates a request without looking at its group.
 ///
@@ -37,7 +41,13 @@ pub(super) fn check(request: &GroupRequest, config: &GroupsConfig) -> Result<(),
         GroupRequest::OffsetFetch(fetch) => {
             check_fetch(fetch.partitions.as_deref().unwrap_or_default())
         }
-        GroupRequest::OffsetDelete(delete) => check_partitions(delete.partitions.iter()),
+        GroupRequest::OffsetDelete(delete) => {
+            check_group(&delete.group)?;
+            check_partitions(delete.partitions.iter())
+        }
+        GroupRequest::ConsumerDescribe { group } if group.is_empty() => {
+            Err(GroupError::InvalidGroupId)
+        }
         GroupRequest::DeleteGroup { .. }
         | GroupRequest::Describe { .. }
         | GroupRequest::List(_)
@@ -45,7 +55,7 @@ pub(super) fn check(request: &GroupRequest, config: &GroupsConfig) -> Result<(),
         | GroupRequest::PendingProducers
         | GroupRequest::HoldHeartbeat { .. }
         | GroupRequest::ConsumerDescribe { .. } => Ok(()),
-        GroupRequest::ConsumerHeartbeat(beat) => check_consumer(beat),
+        GroupRequest::ConsumerHeartbeat(beat) => check_consumer(beat, config),
     }
 }
 
@@ -118,7 +128,7 @@ fn check_commit(commit: &OffsetCommit) -> Result<(), GroupError> {
     check_partitions(commit.offsets.iter().map(|offset| &offset.topic_partition))
 }
 
-fn check_consumer(beat: &ConsumerHeartbeat) -> Result<(), GroupError> {
+fn check_consumer(beat: &ConsumerHeartbeat, config: &GroupsConfig) -> Result<(), GroupError> {
     check_group(&beat.group)
         .map_err(|_| GroupError::InvalidRequest("the group id must have 1 to 1024 bytes".into()))?;
     check_member_id(&beat.member_id)?;
@@ -131,6 +141,7 @@ fn check_consumer(beat: &ConsumerHeartbeat) -> Result<(), GroupError> {
     check_optional_name("rack id", "client.rack", beat.rack_id.as_ref())?;
     check_name("client id", &beat.client_id)?;
     check_name("client host", &beat.client_host)?;
+    check_subscription_size(beat.subscribed_topics.iter().flatten(), config)?;
     check_subscription(beat)?;
 
     if beat
@@ -199,18 +210,38 @@ fn check_consumer_join(beat: &ConsumerHeartbeat) -> Result<(), GroupError> {
     Ok(())
 }
 
+/// Checks that the records of a member with this subscription fit a log entry, and that every broker can load them.
+pub(super) fn check_subscription_size<'a>(
+    topics: impl Iterator<Item = &'a String> + Clone,
+    config: &GroupsConfig,
+) -> Result<(), GroupError> {
+    let count = topics.clone().count();
+    let bytes = topics.map(String::len).sum::<usize>() + count * SUBSCRIBED_TOPIC_BYTES;
+
+    let why = if bytes > SUBSCRIPTION_BYTES_MAX {
+        format!(
+            "their names take more than {} MiB. Divide them among several consumers",
+            SUBSCRIPTION_BYTES_MAX >> 20
+        )
+    } else if count > SHORT_SUBSCRIPTION_TOPICS_MAX
+        && config.feature_level() < LONG_SUBSCRIPTIONS_LEVEL
+    {
+        upgrade_hint(LONG_SUBSCRIPTIONS_LEVEL, config.feature_level())
+    } else {
+        return Ok(());
+    };
+
+    Err(GroupError::InvalidRequest(
+        format!("this consumer cannot subscribe to {count} topics: {why}").into(),
+    ))
+}
+
 fn check_subscription(beat: &ConsumerHeartbeat) -> Result<(), GroupError> {
     let subscribed = beat.subscribed_topics.iter().flatten();
     let owned = beat.owned.iter().flatten();
-    if subscribed.clone().count() > SUBSCRIBED_TOPICS_MAX {
-        return Err(GroupError::InvalidRequest(
-            "this consumer subscribes to more than 2000 topics".into(),
-        ));
-    }
-
     if owned.clone().count() > ASSIGNED_TOPICS_MAX {
         return Err(GroupError::InvalidRequest(
-            "the client reports that it owns partitions of more than 12000 topics, which the broker never \
+            "the client reports that it owns partitions of more topics than the broker ever \
              assigns. This is a bug in the client library: upgrade it"
                 .into(),
         ));
@@ -238,26 +269,22 @@ fn check_subscription(beat: &ConsumerHeartbeat) -> Result<(), GroupError> {
 }
 
 fn check_fetch(partitions: &[TopicPartition]) -> Result<(), GroupError> {
-    if partitions.len() > FETCHED_PARTITIONS_MAX {
-        return Err(GroupError::InvalidRequest(
-            "the request names more than 200000 partitions, which no cluster has".into(),
-        ));
-    }
+    check_partitions(partitions.iter())?;
 
     // Each repetition copies the offset's metadata into the response.
-    if partitions.len() > REQUEST_PARTITIONS_MAX {
+    if partitions.len() > REPEATED_PARTITIONS_MAX {
         let distinct: BTreeSet<_> = partitions
             .iter()
             .map(|it| (&it.topic, it.partition))
             .collect_set();
-        if partitions.len() - distinct.len() > REQUEST_PARTITIONS_MAX {
+        if partitions.len() - distinct.len() > REPEATED_PARTITIONS_MAX {
             return Err(GroupError::InvalidRequest(
                 "the request repeats more than 10000 partitions".into(),
             ));
         }
     }
 
-    partitions.iter().try_for_each(check_topic_name)
+    Ok(())
 }
 
 fn check_partitions<'a>(
@@ -265,7 +292,7 @@ fn check_partitions<'a>(
 ) -> Result<(), GroupError> {
     if partitions.len() > REQUEST_PARTITIONS_MAX {
         return Err(GroupError::InvalidRequest(
-            "the request names more than 10000 partitions".into(),
+            "the request names more than 200000 partitions, which no cluster has".into(),
         ));
     }
 

@@ -884,7 +884,7 @@ async fn describe_cluster_works_in_every_version() {
             let answer = connection
                 .ask(version, &request.with_endpoint_type(2))
                 .await;
-            assert_eq!(answer.error_code, 115, "version {version}");
+            assert_eq!(answer.error_code, 114, "version {version}");
         }
     }
 

@@ -204,8 +204,8 @@ async fn internal_topic_cannot_be_deleted_grown_or_given_another_policy() {
         .map(|topic| topic.error_code)
         .collect();
 
-    // `before` came from Metadata version 9, which has no topic ids, so the deletion by id used the nil id.
-    assert_eq!((codes, before.topic_id), (vec![17, 100], Uuid::nil()));
+    // `before` came from Metadata version 9, which has no topic ids, so the second item has neither a name nor an id.
+    assert_eq!((codes, before.topic_id), (vec![17, 42], Uuid::nil()));
 
     let id = connection.topic_id(INTERNAL).await;
     let by_id = DeleteTopicState::default().with_topic_id(id);

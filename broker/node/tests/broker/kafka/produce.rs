@@ -95,8 +95,8 @@ async fn malformed_batches_are_rejected_and_nothing_is_appended() {
     let number = |number: i32| number.to_be_bytes();
     let cases: Vec<(&str, Bytes, i16)> = vec![
         ("a byte of a record", damaged.into(), 2),
-        ("nothing", Bytes::new(), 2),
-        ("half of it", good.slice(..good.len() / 2), 2),
+        ("nothing", Bytes::new(), 87),
+        ("half of it", good.slice(..good.len() / 2), 87),
         (
             "a length of 2 GiB",
             changed(&good, &[(8, &number(i32::MAX))]),
@@ -367,7 +367,7 @@ async fn each_partition_of_a_request_gets_its_own_result() {
         .iter()
         .map(|produced| (produced.index, produced.error_code))
         .collect();
-    assert_eq!(answers, [(0, 0), (1, 0), (5, 3), (0, 2)]);
+    assert_eq!(answers, [(0, 0), (1, 0), (5, 3), (0, 87)]);
 
     lone.stop().await;
 }
@@ -538,4 +538,27 @@ async fn sequence_numbers_wrap_around_to_zero() {
     assert_eq!(end(&mut connection).await, 5);
 
     lone.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_batch_overtakes_a_new_producers_rejected_first_one() {
+    let broker = SingleBroker::with_topic("t", 1).await;
+    let mut connection = broker.connect().await;
+    let large = "x".repeat(2 << 20);
+
+    // The last producer may be one that the partition has forgotten.
+    let mut codes = Vec::new();
+    for (id, sequence, value) in [
+        (7, 0, &*large),
+        (7, 1, "b"),
+        (7, 0, "a"),
+        (7, 1, "b"),
+        (8, 5, "c"),
+    ] {
+        let batch = idempotent(id, 0, sequence, &[value]);
+        codes.push(connection.produce(9, "t", 0, batch).await.error_code);
+    }
+
+    assert_eq!(codes, [10, 45, 0, 0, 0]);
+    broker.stop().await;
 }

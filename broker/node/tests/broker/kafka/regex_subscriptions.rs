@@ -219,7 +219,10 @@ async fn names_and_regex_are_combined_until_the_regex_is_cleared() {
     let dropping = member.request().with_subscribed_topic_regex(Some(text("")));
     member.heartbeat(&dropping).await;
     member.owns(&[("orders", 2)]).await;
-    assert_eq!(member.described().await, (vec!["orders".to_owned()], None));
+    assert_eq!(
+        member.described().await,
+        (vec!["orders".to_owned()], Some(String::new()))
+    );
 
     lone.stop().await;
 }

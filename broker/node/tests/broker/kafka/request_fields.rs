@@ -2,6 +2,7 @@
 
 use crate::common::batch;
 use crate::kafka::client::{Connection, SingleBroker, name, text};
+use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::offset_commit_request::{
@@ -12,8 +13,8 @@ use kafka_protocol::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
 use kafka_protocol::messages::{
-    DescribeConfigsRequest, FindCoordinatorRequest, GroupId, MetadataRequest, OffsetCommitRequest,
-    OffsetFetchRequest, OffsetFetchResponse, OffsetForLeaderEpochRequest,
+    DeleteTopicsRequest, DescribeConfigsRequest, FindCoordinatorRequest, GroupId, MetadataRequest,
+    OffsetCommitRequest, OffsetFetchRequest, OffsetFetchResponse, OffsetForLeaderEpochRequest,
 };
 use raftline_wait::eventually_async;
 
@@ -131,5 +132,25 @@ async fn offset_fetch_takes_many_partitions_but_not_many_repetitions() {
             .error_code,
         42
     );
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_ambiguous_deletion_deletes_nothing() {
+    let broker = SingleBroker::with_topic("t", 1).await;
+    let mut connection = broker.connect().await;
+    let id = connection.topic_id("t").await;
+
+    let by_name = DeleteTopicState::default().with_name(Some(name("t")));
+    for topics in [
+        vec![by_name.clone().with_topic_id(id)],
+        vec![by_name.clone(), by_name],
+    ] {
+        let request = DeleteTopicsRequest::default().with_topics(topics);
+        let results = connection.ask(6, &request).await.responses;
+        assert_eq!(Vec::from_iter(results.iter().map(|it| it.error_code)), [42]);
+    }
+
+    assert_eq!(connection.topic_id("t").await, id);
     broker.stop().await;
 }

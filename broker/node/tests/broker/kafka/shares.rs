@@ -255,6 +255,16 @@ async fn records_are_delivered_until_they_are_accepted() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_is_told_to_join_again_if_the_cluster_has_no_share_group() {
+    let broker = SingleBroker::with_topic("t", 1).await;
+    let mut connection = broker.connect().await;
+
+    let response = connection.ask(1, &heartbeat("first", 3, "t")).await;
+    assert_eq!(response.error_code, 25);
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn operators_describe_reset_and_delete_a_group() {
     let broker = SingleBroker::with_topic("t", 1).await;
     let mut admin = broker.connect().await;

@@ -82,7 +82,7 @@ async fn a_default_applies_to_existing_topics_until_it_is_deleted() {
 
     let lone = lone.restart("t").await;
     let connection = &mut lone.connect().await;
-    let inherited = "3:message.max.bytes=9 5:max.message.bytes=1048588";
+    let inherited = "3:message.max.bytes=9 5:message.max.bytes=1048588";
     assert_eq!(
         synonyms(connection, TOPIC, "t", "max.message.bytes").await,
         inherited

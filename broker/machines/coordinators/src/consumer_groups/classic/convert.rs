@@ -2,12 +2,13 @@
 //! classic group, and `consumer::convert` has those of the KIP-848 group.
 
 use super::{ClassicGroup, Member};
-use crate::consumer_groups::limits::{GROUP_BYTES_MAX, SUBSCRIBED_TOPICS_MAX};
+use crate::consumer_groups::limits::{GROUP_BYTES_MAX, GroupsConfig};
 use crate::consumer_groups::record::{
     Assignment, ClassicSupport, ClassicValue, ConsumerMemberValue, GroupRecord,
 };
 use crate::consumer_groups::subscription::{Subscription, assignment_of};
 use crate::consumer_groups::types::GroupProtocol;
+use crate::consumer_groups::validation::check_subscription_size;
 use alloc::string::String;
 use alloc::vec::Vec;
 use raftline_proto::time::Monotonic;
@@ -22,7 +23,7 @@ pub(in crate::consumer_groups) struct MigratedMember {
 impl ClassicGroup {
     /// Converts the members for a KIP-848 group. Returns `None` if they are not consumers with valid subscriptions, or
     /// are too large for one record batch.
-    pub fn to_migrated(&self) -> Option<Vec<MigratedMember>> {
+    pub fn to_migrated(&self, config: &GroupsConfig) -> Option<Vec<MigratedMember>> {
         if self.protocol_type() != super::view::CONSUMER {
             return None;
         }
@@ -40,7 +41,7 @@ impl ClassicGroup {
 
         self.members
             .iter()
-            .map(|(id, member)| member.to_migrated(id))
+            .map(|(id, member)| member.to_migrated(id, config))
             .collect()
     }
 
@@ -76,11 +77,9 @@ impl ClassicGroup {
 }
 
 impl Member {
-    fn to_migrated(&self, id: &str) -> Option<MigratedMember> {
+    fn to_migrated(&self, id: &str, config: &GroupsConfig) -> Option<MigratedMember> {
         let subscription = Subscription::read(&self.protocols.first()?.metadata)?;
-        if subscription.topics.len() > SUBSCRIBED_TOPICS_MAX {
-            return None;
-        }
+        check_subscription_size(subscription.topics.iter(), config).ok()?;
 
         // There is no assignment during a rebalance, but a cooperative member still owns the partitions that it
         // reported.

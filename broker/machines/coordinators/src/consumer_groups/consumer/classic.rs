@@ -6,7 +6,7 @@
 
 use super::{ConsumerGroup, Session};
 use crate::consumer_groups::expression_cache::Catalog;
-use crate::consumer_groups::limits::{MEMBERS_MAX, SUBSCRIBED_TOPICS_MAX};
+use crate::consumer_groups::limits::MEMBERS_MAX;
 use crate::consumer_groups::names::member_id;
 use crate::consumer_groups::pending_log::CallContext;
 use crate::consumer_groups::record::{
@@ -17,6 +17,7 @@ use crate::consumer_groups::types::{
     GroupError, GroupResponse, Heartbeat, JoinGroup, Joined, LeaveGroup, LeavingMember, LeftMember,
     MemberIdRule, SyncGroup, Synced,
 };
+use crate::consumer_groups::validation::check_subscription_size;
 use alloc::borrow::ToOwned;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -95,7 +96,7 @@ impl ConsumerGroup {
             self.bump_epoch(catalog, turn.now.wall, &mut plan);
         }
         if self.group_value().epoch > self.target_epoch() {
-            self.make_target(catalog, &mut plan);
+            self.make_target(catalog, turn.now.monotonic, &mut plan);
         }
 
         let (before, after) = self.step(&id, Some(&subscription.owned), &mut plan);
@@ -281,11 +282,7 @@ impl ConsumerGroup {
             return Err(GroupError::InconsistentGroupProtocol);
         };
 
-        if subscription.topics.len() > SUBSCRIBED_TOPICS_MAX {
-            return Err(GroupError::InvalidRequest(
-                "this consumer subscribes to more than 2000 topics".into(),
-            ));
-        }
+        check_subscription_size(subscription.topics.iter(), turn.config)?;
 
         let others = self
             .state

@@ -6,7 +6,9 @@ use super::reconcile::reconcile;
 use super::{ConsumerGroup, Session};
 use crate::consumer_groups::assignor::{assign, preferred};
 use crate::consumer_groups::expression_cache::Catalog;
-use crate::consumer_groups::limits::{MEMBERS_MAX, RECONCILING_HEARTBEAT_INTERVAL};
+use crate::consumer_groups::limits::{
+    ASSIGNMENT_INTERVAL, LARGE_GROUP_MEMBERS, MEMBERS_MAX, RECONCILING_HEARTBEAT_INTERVAL,
+};
 use crate::consumer_groups::names::uuid;
 use crate::consumer_groups::pending_log::CallContext;
 use crate::consumer_groups::record::{
@@ -19,6 +21,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
 use raftline_proto::ordering::CollectOrdered;
+use raftline_proto::time::Monotonic;
 use raftline_shard::types::RequestId;
 
 /// Whether the sender of a heartbeat is a new member, an existing member, or a restarted static member.
@@ -72,7 +75,14 @@ impl ConsumerGroup {
             self.bump_epoch(catalog, turn.now.wall, &mut plan);
         }
         if self.group_value().epoch > self.target_epoch() {
-            self.make_target(catalog, &mut plan);
+            let now = turn.now.monotonic;
+            self.is_assignment_deferred = self.state.members.len() >= LARGE_GROUP_MEMBERS
+                && self
+                    .assigned_at
+                    .is_some_and(|at| now < at + ASSIGNMENT_INTERVAL);
+            if !self.is_assignment_deferred {
+                self.make_target(catalog, now, &mut plan);
+            }
         }
 
         let (before, after) = self.step(&beat.member_id, beat.owned.as_ref(), &mut plan);
@@ -85,7 +95,7 @@ impl ConsumerGroup {
         // An old epoch means that the response with the current epoch was lost.
         let told = beat.member_epoch == before.member_epoch && before.assigned == after.assigned;
         let usual = turn.config.heartbeat_interval_of(&self.id);
-        let interval = if self.is_reconciled() {
+        let interval = if !self.is_assignment_deferred && self.is_reconciled() {
             usual
         } else {
             usual.min(RECONCILING_HEARTBEAT_INTERVAL)
@@ -128,6 +138,13 @@ impl ConsumerGroup {
 
         if self.state.members.contains_key(&beat.member_id) {
             if !joins {
+                if beat
+                    .instance_id
+                    .as_ref()
+                    .is_some_and(|id| self.holder(id).is_none())
+                {
+                    return Err(GroupError::UnknownMemberId);
+                }
                 self.check_epoch(beat)?;
             }
             return Ok(Sender::Known);
@@ -264,7 +281,15 @@ impl ConsumerGroup {
 
     /// Computes the target assignment for the group epoch. The record with the target's epoch is written last. If a new
     /// leader finds only some members' targets in the log, it sees the old epoch and computes them again.
-    pub(super) fn make_target(&mut self, catalog: &mut Catalog<'_>, plan: &mut Vec<GroupRecord>) {
+    pub(super) fn make_target(
+        &mut self,
+        catalog: &mut Catalog<'_>,
+        now: Monotonic,
+        plan: &mut Vec<GroupRecord>,
+    ) {
+        self.assigned_at = Some(now);
+        self.is_assignment_deferred = false;
+
         let assignor = preferred(&self.state.members);
         let matches = self.matches(catalog);
         let targets = assign(

@@ -49,7 +49,11 @@ impl ConsumerGroup {
                 .flat_map(|current| [&current.assigned, &current.revoking])
         };
         let taken = LazyCell::new(move || owned().flat_map(partitions).collect_set());
-        let group_epoch = self.group_value().epoch;
+        let group_epoch = if self.is_assignment_deferred {
+            self.target_epoch()
+        } else {
+            self.group_value().epoch
+        };
 
         move |member_id, epoch| {
             let current = self
@@ -90,6 +94,12 @@ impl ConsumerGroup {
                 .cloned()
                 .unwrap_or_default();
 
+            // The member reads a partition until it has revoked it.
+            let mut assignment = current.assigned;
+            for (topic, partitions) in current.revoking {
+                assignment.entry(topic).or_default().extend(partitions);
+            }
+
             ConsumerMemberDescription {
                 member_id: member_id.clone(),
                 instance_id: member.instance_id.clone(),
@@ -99,7 +109,7 @@ impl ConsumerGroup {
                 client_host: member.client_host.clone(),
                 subscribed_topics: member.subscribed_topics.iter().cloned().collect(),
                 subscribed_regex: member.subscribed_regex.clone(),
-                assignment: current.assigned,
+                assignment,
                 target: self
                     .state
                     .targets

@@ -1,13 +1,18 @@
 //! Tests the KIP-848 consumer protocol, one rule at a time.
 
 use crate::consumer_groups::world::*;
-use raftline_coordinators::consumer_groups::limits::GroupsConfig;
+use raftline_coordinators::consumer_groups::limits::{
+    ASSIGNMENT_INTERVAL, GroupsConfig, LARGE_GROUP_MEMBERS, LONG_SUBSCRIPTIONS_LEVEL,
+    MetadataSource,
+};
 use raftline_coordinators::consumer_groups::record::Assignment;
 use raftline_coordinators::consumer_groups::types::{
     Answer, ConsumerDescription, ConsumerHeartbeat, GroupError, GroupRequest, GroupResponse,
     OffsetDelete, OffsetFetch,
 };
 use raftline_machines::machine::Machine;
+use raftline_shard::image::MetadataImage;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Creates a coordinator that knows one topic, `t`, with this many partitions.
@@ -594,4 +599,81 @@ fn empty_consumer_group_expires_after_the_retention() {
     world.pass(2 * day);
     assert!(offsets(&mut world).is_empty());
     assert_eq!(world.groups.next_deadline(), None);
+}
+
+#[test]
+fn a_large_group_assigns_once_for_a_crowd_of_new_members() {
+    let mut world = world(200);
+    for number in 0..200 {
+        say(&mut world, join_beat(&format!("member-{number}")));
+    }
+
+    let crowded = describe(&mut world);
+    assert_eq!(crowded.state, "Assigning");
+    assert_eq!(
+        usize::try_from(crowded.assignment_epoch),
+        Ok(LARGE_GROUP_MEMBERS - 1)
+    );
+
+    // The last member is told to come back soon, and its heartbeat then assigns for all.
+    let last = || beat("member-199", crowded.assignment_epoch);
+    let Ok(GroupResponse::ConsumerHeartbeat(answer)) =
+        world.call(GroupRequest::ConsumerHeartbeat(last()))
+    else {
+        panic!("the heartbeat failed")
+    };
+    assert_eq!(
+        u128::try_from(answer.heartbeat_interval_ms),
+        Ok(ASSIGNMENT_INTERVAL.as_millis())
+    );
+
+    world.pass(ASSIGNMENT_INTERVAL);
+    say(&mut world, last());
+
+    let assigned = describe(&mut world);
+    assert_eq!(assigned.assignment_epoch, 200);
+    assert!(
+        assigned
+            .members
+            .iter()
+            .all(|member| member.target["t"].len() == 1)
+    );
+}
+
+#[test]
+fn a_subscription_is_limited_by_its_size_once_all_brokers_can_load_it() {
+    let subscribing = |count: usize, name_bytes: usize| ConsumerHeartbeat {
+        subscribed_topics: Some(
+            (0..count)
+                .map(|number| format!("{number:0name_bytes$}"))
+                .collect(),
+        ),
+        ..join_beat("a")
+    };
+    let world_at = |feature_level| {
+        let image = Arc::new(MetadataImage {
+            feature_level,
+            ..MetadataImage::default()
+        });
+        let mut world = World::new(GroupsConfig {
+            group_configs: Some(MetadataSource(Arc::new(move || Arc::clone(&image)))),
+            ..GroupsConfig::default()
+        });
+        world.topics(&[("t", 1, 1)]);
+        world
+    };
+
+    let mut world = world_at(LONG_SUBSCRIPTIONS_LEVEL - 1);
+    assert_eq!(say(&mut world, subscribing(2001, 5)), "error 42");
+    assert_eq!(say(&mut world, subscribing(2000, 5)), "1 []");
+
+    let mut world = world_at(LONG_SUBSCRIPTIONS_LEVEL);
+    assert_eq!(say(&mut world, subscribing(12_000, 249)), "error 42");
+    assert_eq!(say(&mut world, subscribing(25_000, 20)), "1 []");
+
+    world.fail_over();
+    assert_eq!(
+        describe(&mut world).members[0].subscribed_topics.len(),
+        25_000
+    );
 }

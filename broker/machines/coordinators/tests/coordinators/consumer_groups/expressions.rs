@@ -4,7 +4,7 @@ use crate::consumer_groups::consumer::{beat, describe, join_beat, owning};
 use crate::consumer_groups::world::*;
 use expect_test::expect;
 use raftline_coordinators::consumer_groups::limits::{
-    EXPRESSION_BYTES_MAX, GroupsConfig, MATCHED_TOPICS_MAX,
+    ASSIGNMENT_INTERVAL, EXPRESSION_BYTES_MAX, GroupsConfig, MATCHED_TOPICS_MAX,
 };
 use raftline_coordinators::consumer_groups::types::{
     Answer, ConsumerHeartbeat, GroupError, GroupRequest, GroupResponse, OffsetDelete, TopicFilter,
@@ -65,8 +65,18 @@ fn owning_all(world: &mut World, member_id: &str, epoch: i32) -> ConsumerHeartbe
         .members
         .into_iter()
         .find(|member| member.member_id == member_id);
+
+    // The member has revoked the partitions that are not in its target.
+    let owned = found.map(|mut member| {
+        member.assignment.retain(|topic, partitions| {
+            let target = member.target.get(topic);
+            partitions.retain(|partition| target.is_some_and(|it| it.contains(partition)));
+            !partitions.is_empty()
+        });
+        member.assignment
+    });
     ConsumerHeartbeat {
-        owned: found.map(|member| member.assignment),
+        owned,
         ..beat(member_id, epoch)
     }
 }
@@ -491,6 +501,7 @@ fn memory_for_expressions_is_limited() {
         }
 
         members += 1;
+        world.pass(ASSIGNMENT_INTERVAL);
     }
 
     assert!((10..1_000).contains(&members), "{members}");

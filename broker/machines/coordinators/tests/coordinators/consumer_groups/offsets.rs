@@ -86,7 +86,7 @@ fn members_can_commit_only_in_the_current_generation() {
     let from = |member_id: &str, generation: i32| {
         GroupRequest::OffsetCommit(commit(member_id, generation, 0, 1))
     };
-    assert_eq!(code(&world.call(from("nobody", 3))), 22, "no such group");
+    assert_eq!(code(&world.call(from("nobody", 3))), 69, "no such group");
 
     let (first, second, generation) = world.pair();
     assert_eq!(code(&world.call(from(&first, generation))), 0);
