@@ -93,7 +93,7 @@ pub const LAG_GROUPS_MAX: usize = 5000;
 /// A survey of lag ends once it has seen this many offsets.
 pub const LAG_OFFSETS_MAX: usize = 200_000;
 
-/// The maximum partitions whose end offsets are looked up for one survey or group.
+/// The maximum partitions whose end offsets are looked up for one survey of share groups.
 pub const LAG_PARTITIONS_MAX: usize = 20_000;
 
 /// The timeout of a survey of lag.

@@ -263,16 +263,18 @@ pub(super) async fn drain(Action(viewer, query): Action) -> Done<DrainProgress> 
 
     let clock = viewer.broker.clock;
     let until = clock.after(DRAIN_STEP_TIME);
-    let mut started: u64 = 0;
-    for step in plan.moves {
-        if clock.monotonic() >= until {
-            break;
-        }
-
+    let slots = &viewer.broker.lists;
+    let steps = plan.moves.into_iter();
+    let items = steps.take_while(|_| clock.monotonic() < until).map(|step| {
+        let subject = (step.topic.clone(), step.partition);
         let replicas = step.to.into_iter().map(NodeId).collect();
-        viewer
-            .execute(placement(step.topic, step.partition, replicas))
-            .await?;
+        let command = placement(step.topic, step.partition, replicas);
+        slots.item(subject, viewer.execute(command))
+    });
+
+    let mut started: u64 = 0;
+    for result in slots.run(items).collect().await {
+        result?;
         started += 1;
     }
 

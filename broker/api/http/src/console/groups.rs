@@ -3,7 +3,7 @@
 use super::lags::{self, GroupKind, Lag, LagGap, LagSurvey, SurveyedGroup, TopicLags};
 use super::{Action, Done, ViewQuery, ViewResult, Viewer, done, list_view, not_found, unavailable};
 use crate::json::HttpError;
-use crate::limits::{ENDS_MAX, INQUIRY_WAIT, LAG_PARTITIONS_MAX};
+use crate::limits::{ENDS_MAX, INQUIRY_WAIT};
 use futures_util::future::join_all;
 use raftline_coordinators::consumer_groups::assignment_of;
 use raftline_coordinators::consumer_groups::limits::NAME_BYTES_MAX;
@@ -17,6 +17,7 @@ use raftline_proto::ordering::CollectOrdered;
 use raftline_services::audit::{self, AuditedChange, changes};
 use raftline_services::groups::router::{AllGroups, CoordinatorAnswer};
 use serde::Serialize;
+use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
@@ -504,8 +505,8 @@ async fn find_ends(viewer: &Viewer, groups: &mut [GroupProgress], ends: &mut End
 
     let mut missing = Vec::new();
     for group in groups.iter().flat_map(BTreeMap::keys).filter_map(group_of) {
-        if ends.len() < LAG_PARTITIONS_MAX && !ends.contains_key(&group) {
-            ends.insert(group, None);
+        if let Entry::Vacant(end) = ends.entry(group) {
+            end.insert(None);
             missing.push(group);
         }
     }

@@ -4,6 +4,7 @@ use super::{
     Action, Body, Done, ViewQuery, ViewResult, Viewer, done, groups, not_found, unavailable,
 };
 use crate::json::HttpError;
+use futures_util::future::join_all;
 use raftline_coordinators::consumer_groups::limits::REQUEST_PARTITIONS_MAX;
 use raftline_coordinators::consumer_groups::types::{
     CommitOffset, GroupRequest, GroupResponse, OffsetCommit, TopicPartition,
@@ -284,9 +285,8 @@ async fn ask_leaders(
     isolation: Isolation,
 ) -> Vec<Option<Range<u64>>> {
     let only_committed = isolation == Isolation::ReadCommitted;
-    let mut found = vec![None; places.len()];
     let led = by_leader(viewer, places.iter().map(|it| it.0));
-    for (leader, indexes) in led {
+    let inquiries = led.iter().map(|(leader, indexes)| {
         let places = indexes
             .iter()
             .map(|nth| (places[*nth].0.group.0, places[*nth].1))
@@ -295,13 +295,13 @@ async fn ask_leaders(
             places,
             only_committed,
         };
+        viewer.broker.forwarder.inquire::<Vec<_>>(*leader, inquiry)
+    });
+    let answers = join_all(inquiries.collect::<Vec<_>>()).await;
 
-        if let Ok((answers, _)) = viewer
-            .broker
-            .forwarder
-            .inquire::<Vec<_>>(leader, inquiry)
-            .await
-        {
+    let mut found = vec![None; places.len()];
+    for (indexes, answer) in led.into_values().zip(answers) {
+        if let Ok((answers, _)) = answer {
             for (nth, offsets) in indexes.into_iter().zip(answers) {
                 found[nth] = offsets;
             }

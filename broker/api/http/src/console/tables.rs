@@ -123,9 +123,15 @@ pub(super) async fn list(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
     all.order_by_key(|(it, _)| &it.name);
 
     let (total, shown) = query.window(all);
+    let slots = &viewer.broker.lists;
+    let items = shown.into_iter().map(|(topic, kind)| {
+        slots.item(&topic.name, async move {
+            (topic, kind, usage(viewer, topic, kind).await)
+        })
+    });
+
     let mut rows = Vec::new();
-    for (topic, kind) in shown {
-        let usage = usage(viewer, topic, kind).await;
+    for (topic, kind, usage) in slots.run(items).collect().await {
         rows.push(TableRow {
             name: topic.name.clone(),
             api: if kind.is_redis() { "Redis" } else { "etcd" },
@@ -166,22 +172,29 @@ pub(super) async fn keys(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
 pub(super) async fn leases(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
     viewer.topic(Operation::Read, &query.name)?;
     let (total, shown) = query.window(lease_ids(viewer, query).await?);
-    let mut rows = Vec::new();
-    for id in shown {
-        let request = TableOperation::TimeToLive(LeaseTimeToLiveRequest { id, keys: true });
-        let Outcome::TimeToLive(it) = ask(viewer, query, request).await? else {
-            return Err(unexpected());
-        };
-        rows.push(LeaseRow {
-            id: format!("{id:x}"),
-            ttl: it.ttl.max(0),
-            granted: it.granted_ttl,
-            keys: it.keys.len(),
-            first_key: it.keys.first().map(|key| shortened(key)),
-        });
-    }
+    let slots = &viewer.broker.lists;
+    let items = shown
+        .into_iter()
+        .map(|id| slots.item(id, lease_row(viewer, query, id)));
 
+    let rows = slots.run(items).collect().await;
+    let rows = rows.into_iter().collect::<Result<Vec<_>, _>>()?;
     Ok(charged(viewer, listing(rows, total)).await)
+}
+
+async fn lease_row(viewer: &Viewer, query: &ViewQuery, id: i64) -> Result<LeaseRow, HttpError> {
+    let request = TableOperation::TimeToLive(LeaseTimeToLiveRequest { id, keys: true });
+    let Outcome::TimeToLive(it) = ask(viewer, query, request).await? else {
+        return Err(unexpected());
+    };
+
+    Ok(LeaseRow {
+        id: format!("{id:x}"),
+        ttl: it.ttl.max(0),
+        granted: it.granted_ttl,
+        keys: it.keys.len(),
+        first_key: it.keys.first().map(|key| shortened(key)),
+    })
 }
 
 /// Lists locks and elections. Each contender has the key `NAME/LEASE`, and the oldest key is the holder's.
@@ -215,7 +228,8 @@ pub(super) async fn locks(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
     }
 
     let (total, shown) = query.window(locks);
-    let mut rows = Vec::new();
+    let slots = &viewer.broker.lists;
+    let mut items = Vec::new();
     for (name, contenders) in shown {
         let waiting = contenders.len() - 1;
         let Some((revision, lease, key)) = contenders.into_iter().min() else {
@@ -226,16 +240,19 @@ pub(super) async fn locks(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
             key,
             ..RangeRequest::default()
         };
-        let held = range(viewer, query, request).await?;
-        rows.push(LockRow {
-            name: shortened(name),
-            lease: format!("{lease:x}"),
-            revision,
-            waiting,
-            holder: held.kvs.first().map(|it| shortened(&it.value)),
-        });
+        items.push(slots.item(name, async move {
+            range(viewer, query, request).await.map(|held| LockRow {
+                name: shortened(name),
+                lease: format!("{lease:x}"),
+                revision,
+                waiting,
+                holder: held.kvs.first().map(|it| shortened(&it.value)),
+            })
+        }));
     }
 
+    let rows = slots.run(items.into_iter()).collect().await;
+    let rows = rows.into_iter().collect::<Result<Vec<_>, _>>()?;
     Ok(charged(
         viewer,
         list_view(
