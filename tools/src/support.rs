@@ -17,6 +17,7 @@ pub mod output;
 pub mod partitions;
 pub mod processes;
 pub(crate) mod progress;
+pub(crate) mod requests;
 pub(crate) mod scrapes;
 pub(crate) mod signals;
 pub mod snapshot;

@@ -4,6 +4,7 @@ use crate::support::failure::{Code, OrCode as _, failure, require};
 use crate::support::global_options::GlobalOptions;
 use crate::support::input;
 use crate::support::output::{note, table};
+use crate::support::requests::change_all;
 use crate::support::timeouts::bounded;
 use anyhow::Context;
 use clap::parser::ValueSource;
@@ -209,8 +210,13 @@ async fn import(common: &GlobalOptions, admin: &Admin, directory: &Path) -> anyh
         directory.display()
     );
 
-    for (name, password) in &passwords {
-        let stored = admin.set_password(name, password, ITERATIONS).await;
+    let changes = passwords
+        .iter()
+        .map(|(name, password)| admin.set_password(name, password, ITERATIONS));
+    for (name, stored) in passwords
+        .keys()
+        .zip(change_all(changes, Result::is_err).await)
+    {
         stored.map_err(|error| {
             failure!(
                 Code::of(&error),

@@ -6,6 +6,7 @@ pub(crate) mod offsets;
 
 use crate::support::failure::{Code, fail};
 use crate::support::global_options::GlobalOptions;
+use crate::support::requests::REQUESTS_AT_ONCE;
 
 use crate::support::output::{self, table};
 use crate::support::snapshot::ensure_formed;
@@ -168,12 +169,10 @@ async fn describe_each(
     groups: &[ConsumerGroupInfo],
     described: &mut [Option<GroupDescription>],
 ) {
-    const AT_ONCE: usize = 16;
-
     let mut waiting = groups.iter().enumerate();
     let mut asked = JoinSet::new();
     loop {
-        for (place, group) in waiting.by_ref().take(AT_ONCE - asked.len()) {
+        for (place, group) in waiting.by_ref().take(REQUESTS_AT_ONCE - asked.len()) {
             let admin = admin.clone();
             let name = group.group.clone();
             asked.spawn(async move { (place, admin.describe_group(&name).await) });

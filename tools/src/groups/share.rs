@@ -7,6 +7,7 @@ use crate::groups::group::offsets::{reset_json, reset_text};
 use crate::support::failure::{Code, require};
 use crate::support::global_options::GlobalOptions;
 use crate::support::output::{self, table};
+use crate::support::requests::{REQUESTS_AT_ONCE, read_all};
 use crate::support::snapshot::ensure_formed;
 use crate::support::timeouts::{self, bounded};
 use crate::support::{time, units};
@@ -199,7 +200,7 @@ async fn list(common: &GlobalOptions, admin: &Admin) -> anyhow::Result<()> {
     let describe = |group| timeouts::within(common, admin.describe_share_group(group));
     let described = stream::iter(&groups)
         .map(|info| describe(&info.group))
-        .buffered(DESCRIPTIONS_AT_ONCE);
+        .buffered(REQUESTS_AT_ONCE);
     let mut rows = Vec::new();
     let mut documents = Vec::new();
 
@@ -368,14 +369,10 @@ async fn reset(common: &GlobalOptions, admin: &Admin, args: ShareResetArgs) -> a
     );
 
     let partitions = Vec::from_iter(partition.into_iter().map(PartitionIndex));
-    let mut resets = Vec::new();
-    for topic in &topics {
-        resets.extend(
-            admin
-                .plan_share_reset(&group, topic, &partitions, to.start_at())
-                .await?,
-        );
-    }
+    let plans = topics
+        .iter()
+        .map(|topic| admin.plan_share_reset(&group, topic, &partitions, to.start_at()));
+    let resets = read_all(plans).await?.concat();
 
     if !dry_run {
         let offsets = resets
@@ -485,4 +482,3 @@ const BACKLOG_HEADINGS: [&str; 5] = [
     ">AWAITING DLQ",
     ">OLDEST",
 ];
-const DESCRIPTIONS_AT_ONCE: usize = 16;

@@ -10,6 +10,7 @@ use crate::support::failure::{Code, fail};
 use crate::support::global_options::GlobalOptions;
 use crate::support::input;
 use crate::support::output::{OutputFormat, counted, note, print, printable};
+use crate::support::requests::change_all;
 use crate::topics::schema::incompatibility;
 use crate::topics::topic::deletion_warning;
 use anyhow::Context as _;
@@ -20,6 +21,7 @@ use raftline_shard::limits::ACCESS_CHANGES_MAX;
 use raftline_shard::topic_configs::tiers::needs_bucket;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
+use std::mem::discriminant;
 use std::path::PathBuf;
 
 /// The options of `raftline apply`.
@@ -55,24 +57,38 @@ pub async fn run(common: &GlobalOptions, args: ApplyArgs) -> anyhow::Result<()> 
         Box::pin(confirm_losses(common, &admin, &changes)).await?;
     }
 
-    // ACLs change in batches, each of which is atomic.
-    let runs = changes.chunk_by(|one, next| is_acl(one) && is_acl(next));
     let mut done: usize = 0;
-    for batch in runs.flat_map(|run| run.chunks(ACCESS_CHANGES_MAX)) {
-        if !args.dry_run {
-            execute(&admin, batch).await.with_context(|| {
-                format!(
-                    "stopped after {done} of {}; the same command resumes. {}: cannot {}",
-                    counted(changes.len(), "change"),
-                    batch[0].place,
-                    printable(&batch[0].description)
-                )
-            })?;
+    let runs = changes.chunk_by(are_independent);
+    for run in runs.flat_map(|run| run.chunks(ACCESS_CHANGES_MAX)) {
+        // ACLs change in one request, which is atomic.
+        let batches = run.chunks(if is_acl(&run[0]) { run.len() } else { 1 });
+        let requests = batches.clone().map(async |batch| {
+            if args.dry_run {
+                return Ok(());
+            }
+            execute(&admin, batch).await
+        });
+
+        let mut failure = None;
+        for (batch, result) in batches.zip(change_all(requests, Result::is_err).await) {
+            if let Err(error) = result {
+                failure = failure.or(Some((&batch[0], error)));
+                continue;
+            }
+
+            done += batch.len();
+            if common.output == OutputFormat::Text {
+                print(&batch.iter().map(line).collect::<String>())?;
+            }
         }
 
-        done += batch.len();
-        if common.output == OutputFormat::Text {
-            print(&batch.iter().map(line).collect::<String>())?;
+        if let Some((change, error)) = failure {
+            return Err(error.context(format!(
+                "stopped after {done} of {}; the same command resumes. {}: cannot {}",
+                counted(changes.len(), "change"),
+                change.place,
+                printable(&change.description)
+            )));
         }
     }
 
@@ -319,6 +335,16 @@ fn is_as_requested(existing: &TopicState, topic: &NewTopic) -> bool {
     has_configs
         && [0, existing.partitions].contains(&topic.partitions)
         && [0, existing.replicas].contains(&topic.replication)
+}
+
+/// Returns whether two adjacent changes can be made at the same time.
+fn are_independent(one: &Change, next: &Change) -> bool {
+    match (&one.action, &next.action) {
+        _ if is_acl(one) && is_acl(next) => true,
+        // A schema may refer to an earlier one.
+        (Action::RegisterSchema { .. }, _) => false,
+        (one, next) => discriminant(one) == discriminant(next),
+    }
 }
 
 const fn is_acl(change: &Change) -> bool {

@@ -3,6 +3,7 @@
 use super::desired::{Desired, referenced_subject};
 use crate::support::failure::{Code, require};
 use crate::support::partitions::destination;
+use crate::support::requests::read_all;
 use crate::support::snapshot::ensure_formed;
 use raftline_client::descriptions::{ConfigEntry, SchemaText, SubjectSettings};
 use raftline_client::{Admin, ErrorCode, NodeId, SchemaName};
@@ -69,15 +70,22 @@ impl ClusterState {
             state.feature_level = status.feature_level;
         }
 
-        for name in desired.topics.keys() {
-            if let Some(topic) = TopicState::fetch(admin, name).await? {
+        let topics = read_all(
+            desired
+                .topics
+                .keys()
+                .map(|name| TopicState::fetch(admin, name)),
+        )
+        .await?;
+        for (name, topic) in desired.topics.keys().zip(topics) {
+            if let Some(topic) = topic {
                 state.topics.insert(name.clone(), topic);
             }
         }
 
-        for name in desired.groups.keys() {
-            let configs = admin.group_configs(name).await?.into_iter();
-            let own = configs.filter(|config| !config.is_default);
+        let groups = read_all(desired.groups.keys().map(|name| admin.group_configs(name))).await?;
+        for (name, configs) in desired.groups.keys().zip(groups) {
+            let own = configs.into_iter().filter(|config| !config.is_default);
             let own = own.map(|config| (config.name, config.value)).collect_map();
             state.groups.insert(name.clone(), own);
         }
@@ -157,9 +165,16 @@ async fn fetch_subjects(
     }
 
     let mut needed: Vec<(String, u32)> = Vec::new();
-    for (name, schema) in &desired.schemas {
+    let settings = read_all(
+        desired
+            .schemas
+            .keys()
+            .map(|name| admin.describe_subject(name)),
+    )
+    .await?;
+    for ((name, schema), settings) in desired.schemas.iter().zip(settings) {
         let subject = subjects.entry(name.clone()).or_default();
-        subject.settings = admin.describe_subject(name).await?;
+        subject.settings = settings;
 
         for version in &subject.versions {
             needed.push((name.clone(), *version));
@@ -169,29 +184,44 @@ async fn fetch_subjects(
         }
     }
 
-    while let Some((name, version)) = needed.pop() {
-        let subject = subjects.entry(name.clone()).or_default();
-        let version = match version {
-            0 => subject.versions.last().copied().unwrap_or(0),
-            version => version,
-        };
-        if version == 0 || subject.schemas.contains_key(&version) {
-            continue;
+    // Each round fetches the versions that the previous round's schemas refer to.
+    while !needed.is_empty() {
+        let mut missing = BTreeSet::new();
+        for (name, version) in needed.drain(..) {
+            let subject = subjects.entry(name.clone()).or_default();
+            let version = match version {
+                0 => subject.versions.last().copied().unwrap_or(0),
+                version => version,
+            };
+            if version != 0 && !subject.schemas.contains_key(&version) {
+                missing.insert((name, version));
+            }
         }
 
-        // The plan reports a missing version, unless the files are about to register it.
-        let schema = match admin
-            .schema(&SchemaName::Version(name.clone(), version))
-            .await
-        {
-            Err(error) if error.code() == Some(ErrorCode::SchemaNotFound) => continue,
-            result => result?.schema.unwrap_or_default(),
-        };
+        let lookups = missing.iter().map(async |(name, version)| {
+            match admin
+                .schema(&SchemaName::Version(name.clone(), *version))
+                .await
+            {
+                // The plan reports a missing version, unless the files are about to register it.
+                Err(error) if error.code() == Some(ErrorCode::SchemaNotFound) => Ok(None),
+                result => result.map(|found| Some(found.schema.unwrap_or_default())),
+            }
+        });
+        let schemas = read_all(lookups).await?;
 
-        for reference in &schema.references {
-            needed.push((referenced_subject(&name, reference), reference.version));
+        for ((name, version), schema) in missing.into_iter().zip(schemas) {
+            let Some(schema) = schema else { continue };
+
+            for reference in &schema.references {
+                needed.push((referenced_subject(&name, reference), reference.version));
+            }
+            subjects
+                .entry(name)
+                .or_default()
+                .schemas
+                .insert(version, schema);
         }
-        subject.schemas.insert(version, schema);
     }
 
     Ok(subjects)

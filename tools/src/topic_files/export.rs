@@ -8,9 +8,10 @@ use super::files::Format;
 use crate::support::global_options::GlobalOptions;
 use crate::support::grouping::grouped;
 use crate::support::output::{OutputFormat, note, print};
+use crate::support::requests::read_all;
 use crate::support::snapshot::ensure_formed;
 use clap::{Args, ValueEnum};
-use raftline_client::descriptions::{ClusterMetadata, ConfigEntry, TopicInfo};
+use raftline_client::descriptions::{ClusterMetadata, ConfigEntry};
 use raftline_client::{Admin, SchemaName};
 use raftline_proto::access::{EntityName, PatternType, Permission, QuotaEntity, ResourceType};
 use raftline_proto::ordering::CollectOrdered;
@@ -92,15 +93,13 @@ pub async fn run(common: &GlobalOptions, args: ExportArgs) -> anyhow::Result<()>
 }
 
 async fn topics(admin: &Admin, metadata: &ClusterMetadata) -> anyhow::Result<Vec<Entry>> {
-    let mut entries = Vec::new();
-    for TopicInfo { name, .. } in &metadata.topics {
-        if is_internal(name) {
-            continue;
-        }
+    let names = metadata.topics.iter().map(|topic| &topic.name);
+    let names: Vec<_> = names.filter(|name| !is_internal(name)).collect();
+    let topics = read_all(names.iter().map(|name| TopicState::fetch(admin, name))).await?;
 
-        let Some(topic) = TopicState::fetch(admin, name).await? else {
-            continue;
-        };
+    let mut entries = Vec::new();
+    for (name, topic) in names.into_iter().zip(topics) {
+        let Some(topic) = topic else { continue };
 
         let values = topic.values();
         if is_table(&values) || machine_of(&values).is_some() || topic.link.is_some() {
@@ -203,9 +202,11 @@ async fn groups(admin: &Admin) -> anyhow::Result<Vec<Entry>> {
     let mut names = admin.configured_groups().await?.into_iter().collect_set();
     names.extend(admin.share_groups().await?.into_iter().map(|it| it.group));
 
+    let configs = read_all(names.iter().map(|name| admin.group_configs(name))).await?;
+
     let mut entries = Vec::new();
-    for name in names {
-        let configs = own_configs(&admin.group_configs(&name).await?);
+    for (name, configs) in names.iter().zip(configs) {
+        let configs = own_configs(&configs);
         if !configs.is_empty() {
             entries.push(vec![
                 ("name", json!(name)),
@@ -297,12 +298,18 @@ async fn schemas(admin: &Admin) -> anyhow::Result<Vec<Entry>> {
         }
     }
 
-    let mut entries = Vec::new();
-    for (subject, version) in &latest {
+    let lookups = latest.iter().map(async |(subject, version)| {
         let settings = admin.describe_subject(subject).await?;
         let name = SchemaName::Version(subject.clone(), *version);
-        let schema = admin.schema(&name).await?.schema.unwrap_or_default();
+        anyhow::Ok((
+            subject,
+            settings,
+            admin.schema(&name).await?.schema.unwrap_or_default(),
+        ))
+    });
 
+    let mut entries = Vec::new();
+    for (subject, settings, schema) in read_all(lookups).await? {
         // Another cluster numbers the versions differently, so a reference to a latest version has no number.
         let mut references = Vec::new();
         for reference in &schema.references {

@@ -15,6 +15,7 @@ use crate::support::failure::{Code, fail};
 use crate::support::global_options::GlobalOptions;
 use crate::support::output::{self, OutputFormat, print, print_json, table};
 use crate::support::partitions::{destination, is_moving, is_under_replicated};
+use crate::support::requests::REQUESTS_AT_ONCE;
 use crate::support::snapshot::ensure_formed;
 use crate::support::{timeouts, units};
 use crate::transfers::bucket;
@@ -393,16 +394,13 @@ async fn describe(
     }
 }
 
-/// The number of concurrent offset lookups.
-const OFFSET_LOOKUPS_MAX: usize = 16;
-
 /// Returns each partition's start and end offsets, or `None` if it has no leader or the leader responds too slowly.
 async fn ranges(
     common: &GlobalOptions,
     admin: &Admin,
     topic: &TopicInfo,
 ) -> Vec<Option<(u64, u64)>> {
-    let permits = Arc::new(Semaphore::new(OFFSET_LOOKUPS_MAX));
+    let permits = Arc::new(Semaphore::new(REQUESTS_AT_ONCE));
     let mut asked = JoinSet::new();
     for (place, partition) in topic.partitions.iter().enumerate() {
         let admin = admin.clone();

@@ -5,6 +5,7 @@ use crate::support::failure::{Code, failure, require};
 use crate::support::global_options::GlobalOptions;
 use crate::support::output::table;
 use crate::support::partitions::offset_ranges;
+use crate::support::requests::read_all;
 use crate::support::{input, time};
 use anyhow::Context as _;
 use clap::Args;
@@ -109,14 +110,10 @@ pub(super) async fn reset(
     }
 
     let partitions: Vec<PartitionIndex> = partition.into_iter().map(PartitionIndex).collect();
-    let mut resets = Vec::new();
-    for topic in &topics {
-        resets.extend(
-            admin
-                .plan_reset(group, topic, &partitions, to.start_at())
-                .await?,
-        );
-    }
+    let plans = topics
+        .iter()
+        .map(|topic| admin.plan_reset(group, topic, &partitions, to.start_at()));
+    let mut resets = read_all(plans).await?.concat();
 
     if let Some(offset) = to.to_offset {
         clamp(admin, &mut resets, Offset(offset)).await?;

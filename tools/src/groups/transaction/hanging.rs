@@ -7,6 +7,7 @@
 use crate::support::failure::{Code, fail, require};
 use crate::support::global_options::GlobalOptions;
 use crate::support::output::table;
+use crate::support::requests::read_all;
 use crate::support::snapshot::{ClusterSnapshot, ensure_formed, replica, take_snapshot};
 use raftline_client::descriptions::{OpenTransaction, PartitionInfo, ProducerInfo};
 use raftline_client::{Admin, AdminError, PartitionIndex, TopicPartition};
@@ -162,12 +163,16 @@ async fn coordinated(
          for the permission `describe transactional-id:*`"
     );
 
-    for transaction in listed.transactions {
-        for topic in admin
-            .describe_transaction(&transaction.transactional_id)
-            .await?
-            .partitions
-        {
+    let descriptions = listed
+        .transactions
+        .iter()
+        .map(|it| admin.describe_transaction(&it.transactional_id));
+    for (transaction, description) in listed
+        .transactions
+        .iter()
+        .zip(read_all(descriptions).await?)
+    {
+        for topic in description.partitions {
             let partitions = topic
                 .partitions
                 .iter()

@@ -8,6 +8,7 @@ use crate::support::failure::{Code, fail, failure, require};
 use crate::support::global_options::GlobalOptions;
 use crate::support::output::{self, OutputFormat, print, print_json};
 use crate::support::partitions::{check_destination, has_arrived};
+use crate::support::requests::change_all;
 use crate::support::snapshot::ensure_formed;
 use crate::support::stalled_moves::StalledMoves;
 use raftline_balancer::plan::Task;
@@ -310,26 +311,40 @@ async fn cancel(
     metadata: &ClusterMetadata,
     node: u32,
 ) -> anyhow::Result<()> {
-    let mut taken_back = Vec::new();
-    let mut refused = Vec::new();
+    let mut moving = Vec::new();
     for topic in &metadata.topics {
         let of_node = |found: &&PartitionInfo| {
             [&found.adding, &found.removing, &found.awaited]
                 .iter()
                 .any(|nodes| nodes.contains(&node))
         };
+        moving.extend(
+            topic
+                .partitions
+                .iter()
+                .filter(of_node)
+                .map(|found| (&topic.name, found.partition)),
+        );
+    }
 
-        for found in topic.partitions.iter().filter(of_node) {
-            match admin
-                .move_partition(&topic.name, PartitionIndex(found.partition), &[])
-                .await
-            {
-                Ok(()) => taken_back.push(format!("{}/{}", topic.name, found.partition)),
-                Err(error) if error.code() == Some(ErrorCode::InvalidRequest) => {
-                    refused.push(error.to_string())
-                }
-                Err(error) => return Err(error.into()),
+    let cancellations = moving.iter().map(async |(topic, partition)| {
+        match admin
+            .move_partition(topic, PartitionIndex(*partition), &[])
+            .await
+        {
+            Err(error) if error.code() == Some(ErrorCode::InvalidRequest) => {
+                Ok(Err(error.to_string()))
             }
+            result => result.map(|()| Ok(format!("{topic}/{partition}"))),
+        }
+    });
+
+    let mut taken_back = Vec::new();
+    let mut refused = Vec::new();
+    for result in change_all(cancellations, Result::is_err).await {
+        match result? {
+            Ok(partition) => taken_back.push(partition),
+            Err(refusal) => refused.push(refusal),
         }
     }
 

@@ -2,6 +2,7 @@
 
 use super::ConsumeArgs;
 use crate::support::partitions::offset_ranges;
+use crate::support::requests::read_all;
 use raftline_client::{Admin, ConsumeError, ConsumedRecord, Consumer, StartAt, TopicPartition};
 use raftline_proto::ids::Offset;
 use raftline_proto::ordering::CollectOrdered;
@@ -119,13 +120,14 @@ impl EndOffsets {
                 .collect();
         }
 
+        let firsts = starts
+            .iter()
+            .map(|(it, from)| admin.offset(&it.topic, it.partition, *from));
+        let firsts = read_all(firsts).await?;
+
         let mut missing = BTreeMap::new();
-        for ((partition, from), end) in starts.iter().zip(ends) {
-            if admin
-                .offset(&partition.topic, partition.partition, *from)
-                .await?
-                < end
-            {
+        for ((partition, first), end) in starts.keys().zip(firsts).zip(ends) {
+            if first < end {
                 missing.insert(partition.clone(), end);
             }
         }

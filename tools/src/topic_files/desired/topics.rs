@@ -73,22 +73,20 @@ impl Desired {
 
 /// Returns the one spelling of a config's value, so that values with the same meaning are equal.
 pub(in crate::topic_files) fn normal_value(name: &str, value: &str) -> String {
-    let value = value.trim();
-    let normal = match ConfigKey::find(name).map(|key| key.kind) {
-        Some(ConfigKind::Boolean) => Some(value.to_ascii_lowercase()),
-        Some(ConfigKind::Int | ConfigKind::Long) => {
-            value.parse::<i64>().ok().map(|it| it.to_string())
-        }
-        Some(ConfigKind::Double) => value.parse::<f64>().ok().map(|it| it.to_string()),
-        Some(ConfigKind::List) => {
-            let mut items: BTreeSet<&str> = value.split(',').map(str::trim).collect_set();
-            items.remove("");
-            Some(Vec::from_iter(items).join(","))
-        }
-        Some(ConfigKind::Text) | None => None,
+    let Some(key) = ConfigKey::find(name) else {
+        return value.trim().to_owned();
     };
 
-    normal.unwrap_or_else(|| value.to_owned())
+    // The broker keeps a list's order and a fraction's spelling, which make no difference.
+    let value = key.normalized(value);
+    match key.kind {
+        ConfigKind::Double => value.parse::<f64>().map_or(value, |it| it.to_string()),
+        ConfigKind::List => {
+            let items: BTreeSet<&str> = value.split(',').collect_set();
+            Vec::from_iter(items).join(",")
+        }
+        ConfigKind::Boolean | ConfigKind::Int | ConfigKind::Long | ConfigKind::Text => value,
+    }
 }
 
 fn count(node: &Node) -> anyhow::Result<(u32, Place)> {

@@ -4,6 +4,7 @@ use crate::support::failure::{Code, OrCode as _, fail, require};
 use crate::support::global_options::GlobalOptions;
 use crate::support::output::{self, table};
 use crate::support::partitions::offset_ranges;
+use crate::support::requests::{change_all, read_all};
 use crate::support::{input, last_backup, time, timeouts};
 use anyhow::Context as _;
 use clap::Args;
@@ -90,7 +91,7 @@ pub(super) async fn run(common: &GlobalOptions, args: DeleteRecordsArgs) -> anyh
         };
         Ok((plan(&admin, wanted).await?, admin))
     };
-    let (mut plan, admin) = timeouts::bounded(common, planned).await?;
+    let (plan, admin) = timeouts::bounded(common, planned).await?;
 
     if args.dry_run {
         return report(common, &plan, &args);
@@ -107,28 +108,35 @@ pub(super) async fn run(common: &GlobalOptions, args: DeleteRecordsArgs) -> anyh
         input::confirm_deletion(&summary).await?;
     }
 
-    for done in 0..plan.len() {
-        let step = &mut plan[done];
+    let deletions = plan.iter().map(async |step| {
         if step.up_to == step.from {
-            continue;
+            return Ok(step.from);
         }
+        admin.delete_records(&step.partition, step.up_to).await
+    });
+    let results = change_all(deletions, Result::is_err).await;
 
-        match admin.delete_records(&step.partition, step.up_to).await {
-            Ok(start) => step.up_to = start,
-            Err(error) if total(&plan[..done]) == 0 => return Err(error.into()),
-            Err(error) => {
-                report(common, &plan[..done], &args)?;
-                fail!(
-                    Code::of(&error),
-                    "records were deleted from the partitions listed above, but the command stopped at {}. \
-                     Run it again to continue.\nCause: {error}",
-                    plan[done].partition
-                );
-            }
+    let mut done = Vec::new();
+    let mut failure = None;
+    for (step, result) in plan.into_iter().zip(results) {
+        match result {
+            Ok(up_to) => done.push(Truncation { up_to, ..step }),
+            Err(error) => failure = failure.or(Some((step.partition, error))),
         }
     }
 
-    report(common, &plan, &args)
+    match failure {
+        None => report(common, &done, &args),
+        Some((_, error)) if total(&done) == 0 => Err(error.into()),
+        Some((partition, error)) => {
+            report(common, &done, &args)?;
+            fail!(
+                Code::of(&error),
+                "records were deleted from the partitions listed above, but the command stopped at {partition}. \
+                 Run it again to continue.\nCause: {error}"
+            );
+        }
+    }
 }
 
 async fn from_flags(
@@ -208,12 +216,13 @@ async fn plan(
     wanted: BTreeMap<TopicPartition, StartAt>,
 ) -> anyhow::Result<Vec<Truncation>> {
     let partitions: Vec<TopicPartition> = wanted.keys().cloned().collect();
-    for topic in partitions
+    let topics = partitions
         .iter()
         .map(|partition| &*partition.topic)
-        .collect_set()
-    {
-        let described = admin.describe_topic(topic).await?;
+        .collect_set();
+    let descriptions = read_all(topics.iter().map(|topic| admin.describe_topic(topic))).await?;
+
+    for (topic, described) in topics.into_iter().zip(descriptions) {
         let count = described.topic.map_or(0, |topic| topic.partitions.len());
         if let Some(absent) = partitions
             .iter()
@@ -261,11 +270,8 @@ async fn plan(
         );
     }
 
-    let mut plan = Vec::new();
-    for ((partition, before), (from, end)) in wanted
-        .into_iter()
-        .zip(offset_ranges(admin, &partitions).await?)
-    {
+    let ranges = offset_ranges(admin, &partitions).await?;
+    let steps = wanted.into_iter().zip(ranges).map(async |((partition, before), (from, end))| {
         let up_to = match before {
             StartAt::Offset(offset) => {
                 require!(
@@ -285,14 +291,14 @@ async fn plan(
                 .min(end),
         };
 
-        plan.push(Truncation {
+        Ok(Truncation {
             partition,
             from,
             up_to: up_to.max(from),
-        });
-    }
+        })
+    });
 
-    Ok(plan)
+    read_all(steps).await
 }
 
 fn report(

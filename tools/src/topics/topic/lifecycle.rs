@@ -7,6 +7,7 @@ use crate::support::failure::{Code, require};
 use crate::support::global_options::GlobalOptions;
 use crate::support::last_backup::LastBackup;
 use crate::support::output::{OutputFormat, bytes, counted, note, print, print_json};
+use crate::support::requests::change_all;
 use crate::support::snapshot::ensure_formed;
 use crate::support::{input, timeouts, units};
 use crate::tables::table::loss::count_all_keys;
@@ -175,7 +176,7 @@ async fn change_one(
     common.print(&text, &document)
 }
 
-/// Changes the topics in order, each within its own timeout. Continues after the cluster rejects a topic, but stops after
+/// Changes the topics, each within its own timeout. Continues after the cluster rejects a topic, but stops after
 /// a timeout, which every remaining topic would run into as well. `done` names the JSON field that reports success.
 async fn change_each(
     common: &GlobalOptions,
@@ -186,8 +187,15 @@ async fn change_each(
 ) -> anyhow::Result<()> {
     let mut documents = Vec::new();
     let mut failed = 0;
-    for name in names {
-        match change(admin, name).await {
+    let is_fatal = |outcome: &TopicOutcome| {
+        outcome
+            .as_ref()
+            .is_err_and(|error| !matches!(error, AdminError::Refused(_)))
+    };
+    let outcomes = change_all(names.iter().map(|name| change(admin, name)), is_fatal).await;
+
+    for (name, outcome) in names.iter().zip(outcomes) {
+        match outcome {
             Ok((text, document)) => {
                 if common.output == OutputFormat::Text {
                     print(&text)?;
@@ -198,9 +206,6 @@ async fn change_each(
                 note(&format!("error: {name}: {error}"));
                 documents.push(json!({ "topic": name, done: false, "error": error.to_string() }));
                 failed += 1;
-                if !matches!(error, AdminError::Refused(_)) {
-                    break;
-                }
             }
         }
     }
