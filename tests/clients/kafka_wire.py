@@ -8,6 +8,8 @@ from harness import Cluster, Reader, text
 
 PRODUCE, FETCH, INIT_PRODUCER_ID, ALTER_PARTITION_REASSIGNMENTS, ALTER_CLIENT_QUOTAS = 0, 1, 22, 45, 49
 BATCH_HEADER = struct.Struct(">qiibIhiqqqhii")
+# The attribute bit of a batch that belongs to a transaction.
+TRANSACTIONAL = 0x10
 
 
 class BatchHeader(NamedTuple):
@@ -30,12 +32,21 @@ class BatchHeader(NamedTuple):
         return self.length + 12
 
 
-def build_batch(values: list[bytes], producer_id: int = -1, sequence: int = -1, time_ms: int | None = None) -> bytes:
+def build_batch(
+    values: list[bytes],
+    producer_id: int = -1,
+    sequence: int = -1,
+    time_ms: int | None = None,
+    epoch: int = 0,
+    is_transactional: bool = False,
+) -> bytes:
     """Builds an uncompressed batch of records without keys. Their timestamp defaults to the current time."""
     if time_ms is None:
         time_ms = int(time.time() * 1000)
-    epoch = min(producer_id, 0)
-    body = struct.pack(">hiqqqhii", 0, len(values) - 1, time_ms, time_ms, producer_id, epoch, sequence, len(values))
+    if producer_id < 0:
+        epoch = -1
+    attributes = TRANSACTIONAL if is_transactional else 0
+    body = struct.pack(">hiqqqhii", attributes, len(values) - 1, time_ms, time_ms, producer_id, epoch, sequence, len(values))
 
     for delta, value in enumerate(values):
         record = b"\0\0" + varint(delta) + varint(-1) + varint(len(value)) + value + b"\0"
