@@ -437,7 +437,8 @@ impl TableStore {
     }
 
     fn set_committed(&mut self, summary: Summary) {
-        if self.committed == Summary::default() && self.keys.is_empty() {
+        // The digest says whether the table was empty at this summary. A leader's keys include later, planned changes.
+        if self.committed == Summary::default() && summary.digest == 0 {
             self.first_revision = summary.compacted.max(1);
         }
 

@@ -46,6 +46,16 @@ fn revisions_rise_through_any_series_of_restores() {
 }
 
 #[test]
+fn a_watch_from_the_start_sees_a_put_that_was_planned_before_the_leap_committed() {
+    let mut world = World::new();
+    world.begin_restore(&[]);
+    world.run([put("a", "1")]);
+
+    let found = watches::found(world.ask(watches::poll("a", "", 1)));
+    assert_eq!((found.compact_revision, found.events.len()), (0, 1));
+}
+
+#[test]
 fn two_restores_differ_although_the_clock_is_behind() {
     let mut world = World::new();
     world.restore(&[]);

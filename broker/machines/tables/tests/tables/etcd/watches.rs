@@ -3,7 +3,7 @@
 use super::*;
 use raftline_proto::table::{WatchEvents, WatchPoll};
 
-fn poll(key: &str, range_end: &str, from: i64) -> Operation {
+pub fn poll(key: &str, range_end: &str, from: i64) -> Operation {
     let key = bytes(key);
     let range_end = bytes(range_end);
     Operation::Poll(WatchPoll {
@@ -15,7 +15,7 @@ fn poll(key: &str, range_end: &str, from: i64) -> Operation {
     })
 }
 
-fn found(answer: TableAnswer) -> WatchEvents {
+pub fn found(answer: TableAnswer) -> WatchEvents {
     let Ok(Outcome::Poll(found)) = answer else {
         panic!("{answer:?}")
     };
