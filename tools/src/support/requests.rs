@@ -1,7 +1,8 @@
 //! Sends one request for each item of a list, concurrently, so that a long list costs few round trips.
 
 use futures_util::stream::FuturesOrdered;
-use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream};
+use std::task::{Poll, ready};
 
 /// The most requests in progress: a little below the 256 calls that a broker allows on one connection.
 pub const REQUESTS_AT_ONCE: usize = 240;
@@ -20,29 +21,36 @@ pub async fn read_all<T, E>(
         .await
 }
 
-/// Runs requests that change something, and returns their results in order. After a result for which `is_fatal` is
+/// Runs requests that change something, and yields their results in order. After a result for which `is_fatal` is
 /// true, it finishes the requests that have started, and omits the rest.
 ///
 /// The first request runs alone, so that a cluster that takes no changes leaves only one outcome unknown.
-pub async fn change_all<R>(
+pub fn change_each<R>(
     requests: impl IntoIterator<Item = impl Future<Output = R>>,
     is_fatal: impl Fn(&R) -> bool,
-) -> Vec<R> {
+) -> impl Stream<Item = R> + Unpin {
     let mut requests = requests.into_iter();
     let mut running: FuturesOrdered<_> = requests.next().into_iter().collect();
-    let mut results = Vec::new();
     let mut has_failed = false;
 
-    while let Some(result) = running.next().await {
-        has_failed |= is_fatal(&result);
-        results.push(result);
+    stream::poll_fn(move |context| {
+        let result = ready!(running.poll_next_unpin(context));
+        has_failed |= result.as_ref().is_some_and(&is_fatal);
 
         if !has_failed {
             let free = REQUESTS_AT_ONCE - running.len();
             running.extend(requests.by_ref().take(free));
         }
-    }
-    results
+        Poll::Ready(result)
+    })
+}
+
+/// Collects the results of [`change_each`].
+pub async fn change_all<R>(
+    requests: impl IntoIterator<Item = impl Future<Output = R>>,
+    is_fatal: impl Fn(&R) -> bool,
+) -> Vec<R> {
+    change_each(requests, is_fatal).collect().await
 }
 
 #[cfg(test)]

@@ -10,11 +10,12 @@ use crate::support::failure::{Code, fail};
 use crate::support::global_options::GlobalOptions;
 use crate::support::input;
 use crate::support::output::{OutputFormat, counted, note, print, printable};
-use crate::support::requests::change_all;
+use crate::support::requests::change_each;
 use crate::topics::schema::incompatibility;
 use crate::topics::topic::deletion_warning;
 use anyhow::Context as _;
 use clap::Args;
+use futures_util::{StreamExt as _, stream};
 use raftline_client::{Admin, BackupCallError, ErrorCode, NewTopic};
 use raftline_proto::backup_api::DescribeBucketRequest;
 use raftline_shard::limits::ACCESS_CHANGES_MAX;
@@ -70,7 +71,8 @@ pub async fn run(common: &GlobalOptions, args: ApplyArgs) -> anyhow::Result<()> 
         });
 
         let mut failure = None;
-        for (batch, result) in batches.zip(change_all(requests, Result::is_err).await) {
+        let mut results = stream::iter(batches).zip(change_each(requests, Result::is_err));
+        while let Some((batch, result)) = results.next().await {
             if let Err(error) = result {
                 failure = failure.or(Some((&batch[0], error)));
                 continue;

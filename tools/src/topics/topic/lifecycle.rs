@@ -7,10 +7,11 @@ use crate::support::failure::{Code, require};
 use crate::support::global_options::GlobalOptions;
 use crate::support::last_backup::LastBackup;
 use crate::support::output::{OutputFormat, bytes, counted, note, print, print_json};
-use crate::support::requests::change_all;
+use crate::support::requests::change_each;
 use crate::support::snapshot::ensure_formed;
 use crate::support::{input, timeouts, units};
 use crate::tables::table::loss::count_all_keys;
+use futures_util::{StreamExt as _, stream};
 use raftline_client::{Admin, AdminError, Client, ErrorCode, NewTopic, TableKind};
 use serde_json::{Value, json};
 
@@ -52,7 +53,7 @@ pub(super) async fn create(common: &GlobalOptions, args: CreateArgs) -> anyhow::
 
     let names = names::expand(&args.names)?;
     let admin = timeouts::bounded(common, common.client()).await?.admin();
-    change_each(common, &admin, &names, "created", create).await
+    change_topics(common, &admin, &names, "created", create).await
 }
 
 pub(super) async fn delete(common: &GlobalOptions, args: DeleteTopicsArgs) -> anyhow::Result<()> {
@@ -91,7 +92,7 @@ pub(super) async fn delete(common: &GlobalOptions, args: DeleteTopicsArgs) -> an
         input::confirm_deletion(&summary.unwrap_or_else(|| names.join("\n"))).await?;
     }
 
-    change_each(common, &admin, &names, "deleted", delete).await
+    change_topics(common, &admin, &names, "deleted", delete).await
 }
 
 /// Describes the contents of the topics and tables with these names. Returns `None` if none exists.
@@ -178,7 +179,7 @@ async fn change_one(
 
 /// Changes the topics, each within its own timeout. Continues after the cluster rejects a topic, but stops after
 /// a timeout, which every remaining topic would run into as well. `done` names the JSON field that reports success.
-async fn change_each(
+async fn change_topics(
     common: &GlobalOptions,
     admin: &Admin,
     names: &[String],
@@ -192,9 +193,10 @@ async fn change_each(
             .as_ref()
             .is_err_and(|error| !matches!(error, AdminError::Refused(_)))
     };
-    let outcomes = change_all(names.iter().map(|name| change(admin, name)), is_fatal).await;
+    let outcomes = change_each(names.iter().map(|name| change(admin, name)), is_fatal);
+    let mut outcomes = stream::iter(names).zip(outcomes);
 
-    for (name, outcome) in names.iter().zip(outcomes) {
+    while let Some((name, outcome)) = outcomes.next().await {
         match outcome {
             Ok((text, document)) => {
                 if common.output == OutputFormat::Text {
