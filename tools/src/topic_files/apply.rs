@@ -2,7 +2,7 @@
 //!
 //! The command keeps no state. An interrupted run is resumed by the next one, which plans only the remaining changes.
 
-use super::cluster_state::{ClusterState, TopicState};
+use super::cluster_state::{ClusterState, TopicState, should_inherit};
 use super::desired::normal_value;
 use super::files::{self, Format};
 use super::plan::{Action, Change, Plan};
@@ -255,8 +255,15 @@ async fn execute(admin: &Admin, batch: &[Change]) -> anyhow::Result<()> {
                 create_topic(admin, topic).await?;
                 follow_defaults(admin, &topic.name, inherited).await?;
             }
-            Action::AlterTopic { name, configs, .. } => {
-                admin.alter_topic(name, configs.clone(), Vec::new()).await?
+            Action::AlterTopic {
+                name,
+                configs,
+                reset,
+                ..
+            } => {
+                admin
+                    .alter_topic(name, configs.clone(), reset.clone())
+                    .await?
             }
             Action::AddPartitions { name, total } => admin.add_partitions(name, *total).await?,
             Action::AlterGroup { name, configs } => {
@@ -307,10 +314,7 @@ async fn follow_defaults(
 
     let mut reset = Vec::new();
     for config in admin.describe_topic(name).await?.configs {
-        let normal = |value: &str| normal_value(&config.name, value);
-        if inherited.contains(&config.name)
-            && normal(&config.value) == normal(&config.default_value)
-        {
+        if should_inherit(&config, inherited) {
             reset.push(config.name);
         }
     }

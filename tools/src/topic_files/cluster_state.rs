@@ -1,6 +1,6 @@
 //! Fetches the parts of a cluster that the files name. Nothing else is read, so nothing else needs a permission.
 
-use super::desired::{Desired, referenced_subject};
+use super::desired::{Desired, normal_value, referenced_subject};
 use crate::support::failure::{Code, require};
 use crate::support::partitions::destination;
 use crate::support::requests::read_all;
@@ -152,6 +152,14 @@ impl TopicState {
             .map(|config| (config.name.clone(), config.value.clone()))
             .collect_map()
     }
+}
+
+/// Returns whether a file lists the config as `inherited`, and the topic's own value only repeats the cluster's default.
+pub(super) fn should_inherit(config: &ConfigEntry, inherited: &BTreeSet<String>) -> bool {
+    let normal = |value: &str| normal_value(&config.name, value);
+    inherited.contains(&config.name)
+        && !config.is_default
+        && normal(&config.value) == normal(&config.default_value)
 }
 
 /// Fetches every version of the files' subjects, and the versions that they refer to, directly or not.

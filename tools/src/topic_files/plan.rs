@@ -47,6 +47,8 @@ pub(super) enum Action {
     AlterTopic {
         name: String,
         configs: BTreeMap<String, String>,
+        /// The configs that return to a default with the same value.
+        reset: Vec<String>,
         deletes_records: bool,
     },
     AddPartitions {

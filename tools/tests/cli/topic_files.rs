@@ -121,6 +121,17 @@ fn a_copy_keeps_the_values_that_its_original_inherits() {
 }
 
 #[test]
+fn a_second_run_resets_the_inherited_configs_of_a_half_created_topic() {
+    let broker = Broker::start();
+    run(&broker, "topic create ledger -p 1");
+    let file = run(&broker, "export");
+
+    run(&broker, "topic alter ledger -c cleanup.policy=delete");
+    assert_eq!(apply(&broker, &[], &file).len(), 1);
+    assert_eq!(run(&broker, "export"), file);
+}
+
+#[test]
 fn a_copy_of_a_queue_delivers_waiting_jobs_and_writes_dead_letters() {
     let original = Broker::start();
     run(&original, "topic create jobs -p 1");

@@ -4,7 +4,7 @@ use super::{Action, Plan, controller_check};
 use crate::support::configs::untiered_warning;
 use crate::support::output::counted;
 use crate::support::units::config_text;
-use crate::topic_files::cluster_state::{ClusterState, TopicState};
+use crate::topic_files::cluster_state::{ClusterState, TopicState, should_inherit};
 use crate::topic_files::desired::{Topic, normal_value};
 use crate::topic_files::node::Place;
 use raftline_client::NewTopic;
@@ -118,6 +118,7 @@ impl Plan {
         cluster: &ClusterState,
     ) -> anyhow::Result<()> {
         let mut configs = Configs::new();
+        let mut reset = Vec::new();
         let mut details = Vec::new();
         for (config, (value, place)) in &topic.configs {
             let Some(current) = existing.configs.iter().find(|it| it.name == *config) else {
@@ -130,6 +131,11 @@ impl Plan {
             let is_equal = normal_value(config, &current.value) == *value;
             let may_inherit = existing.link.is_some() || topic.inherited.contains(config);
             if is_equal && (!current.is_default || may_inherit) {
+                // An interrupted run may have created the topic without resetting its inherited configs.
+                if existing.link.is_none() && should_inherit(current, &topic.inherited) {
+                    details.push(format!("{config} to its default, which has the same value"));
+                    reset.push(config.clone());
+                }
                 continue;
             }
 
@@ -142,7 +148,7 @@ impl Plan {
             configs.insert(config.clone(), value.clone());
         }
 
-        if configs.is_empty() {
+        if configs.is_empty() && reset.is_empty() {
             return Ok(());
         }
 
@@ -151,6 +157,7 @@ impl Plan {
             configs: configs
                 .iter()
                 .map(|(config, value)| (config.clone(), Some(value.clone())))
+                .chain(reset.iter().map(|config| (config.clone(), None)))
                 .collect_map(),
         };
         check(name, topic, cluster, &command)?;
@@ -163,6 +170,7 @@ impl Plan {
         let action = Action::AlterTopic {
             name: name.to_owned(),
             configs,
+            reset,
             deletes_records: can_delete_records(&Settings::of(&before), &Settings::of(&after)),
         };
         self.push(
