@@ -28,12 +28,14 @@ pub enum Scenario {
     Partitions,
     /// 15,000 keyed records a second over 16 and over many partitions, no linger.
     Keyed,
-    /// Reading from the page cache, batches of 64 KiB and of 4 KiB.
+    /// Reading from the page cache, batches of 64 and of 4 records.
     Consume,
     /// Keyed records at each of --rates over 16 partitions, for the chart of latency against throughput.
     Sweep,
     /// Latency from a producer to a consumer, at 500 records a second over 16 partitions.
     EndToEnd,
+    /// The same at 10,000 records a second, with a linger of 1 ms.
+    BusyEndToEnd,
     /// Batches of one record to each of --fixed-partitions, which shows the cost of a batch.
     Fixed,
     /// The broker CPU that a consumer adds per record, at 200 records a second over 16 and over many partitions.
@@ -58,7 +60,7 @@ pub enum Case {
     Flat { partitions: u32 },
     Half { of: System },
     Sweep { rate: u32 },
-    EndToEnd,
+    EndToEnd { rate: u32, linger_ms: u32 },
     Fixed { partitions: u32 },
     ConsumerCost { partitions: u32 },
     Consume { batch_records: u32 },
@@ -127,7 +129,10 @@ impl Case {
             cases.extend([CONSUME_LARGE, CONSUME_SMALL]);
         }
         if has(&[Scenario::EndToEnd]) {
-            cases.push(Self::EndToEnd);
+            cases.push(END_TO_END);
+        }
+        if has(&[Scenario::BusyEndToEnd]) {
+            cases.push(BUSY_END_TO_END);
         }
         if has(&[Scenario::Sweep]) {
             cases.extend(options.rates.iter().map(|&rate| Self::Sweep { rate }));
@@ -162,7 +167,7 @@ impl Case {
             | Self::Quiet
             | Self::Half { .. }
             | Self::Sweep { .. }
-            | Self::EndToEnd
+            | Self::EndToEnd { .. }
             | Self::Consume { .. } => PARTITIONS,
         }
     }
@@ -191,7 +196,7 @@ impl Case {
             | Self::Half { .. }
             | Self::Sweep { .. }
             | Self::Requests
-            | Self::EndToEnd => Some(-turn.p50()?),
+            | Self::EndToEnd { .. } => Some(-turn.p50()?),
         }
     }
 
@@ -230,7 +235,7 @@ impl Case {
                     system.uses_librdkafka() || matches!(system, System::Nats | System::NatsSync)
                 }
                 Self::Quiet => !system.uses_java(),
-                Self::EndToEnd => *system != System::Rabbitmq,
+                Self::EndToEnd { .. } => *system != System::Rabbitmq,
                 Self::Fixed { .. } => {
                     matches!(system, System::Raftline | System::Baseline | System::Kafka)
                 }
@@ -258,7 +263,7 @@ impl Case {
         let load = |pace, linger_ms| Load {
             partitions: self.partitions(),
             is_keyed: matches!(self, Self::Keyed { .. } | Self::Sweep { .. }),
-            is_end_to_end: self == Self::EndToEnd,
+            is_end_to_end: matches!(self, Self::EndToEnd { .. }),
             is_unbatched: self == Self::Requests,
             pace,
             linger_ms,
@@ -269,7 +274,7 @@ impl Case {
             Self::Paced { .. } | Self::Requests => produce(Pace::Rate(PACED_RATE), 0),
             Self::Keyed { .. } => produce(Pace::Rate(BUSY_RATE.into()), 0),
             Self::Sweep { rate } => produce(Pace::Rate(rate.into()), 0),
-            Self::EndToEnd => produce(Pace::Rate(END_TO_END_RATE), 0),
+            Self::EndToEnd { rate, linger_ms } => produce(Pace::Rate(rate.into()), linger_ms),
             Self::Single => produce(Pace::OneAtATime, 0),
             Self::Flat { .. } => produce(Pace::FlatOut, LINGER_MS_DEFAULT),
             Self::Quiet => Work::Quiet(load(Pace::FlatOut, LINGER_MS_DEFAULT)),
@@ -296,7 +301,7 @@ impl Case {
                 format!("{BUSY_RATE} keyed records/s over {partitions} partitions")
             }
             Self::Sweep { rate } => format!("{rate} keyed records/s over {PARTITIONS} partitions"),
-            Self::EndToEnd => format!("Producer to consumer at {END_TO_END_RATE} records/s"),
+            Self::EndToEnd { rate, .. } => format!("Producer to consumer at {rate} records/s"),
             Self::Fixed { partitions } => format!("Fixed load over {partitions} partitions"),
             Self::ConsumerCost { partitions } => {
                 format!("Cost of a consumer over {partitions} partitions")
@@ -307,7 +312,7 @@ impl Case {
             Self::Flat { partitions } => format!("Flat out over {partitions} partitions"),
             Self::Half { of } => format!("Half of the maximum of {}", of.label()),
             Self::Consume { batch_records } => {
-                format!("Consume, warm, batches of {batch_records} KiB")
+                format!("Consume, warm, batches of {batch_records} records")
             }
         }
     }
@@ -331,8 +336,17 @@ pub const FLAT: Case = Case::Flat {
 pub const CONSUME_LARGE: Case = Case::Consume { batch_records: 64 };
 /// Consumption of 4 KiB batches.
 pub const CONSUME_SMALL: Case = Case::Consume { batch_records: 4 };
+/// A light load from a producer to a consumer.
+pub const END_TO_END: Case = Case::EndToEnd {
+    rate: 500,
+    linger_ms: 0,
+};
+/// A load of small batches from a producer to a consumer.
+pub const BUSY_END_TO_END: Case = Case::EndToEnd {
+    rate: 10_000,
+    linger_ms: 1,
+};
 const PACED_RATE: f64 = 2000.0;
-const END_TO_END_RATE: f64 = 500.0;
 const CONSUMER_COST_RATE: f64 = 200.0;
 /// The default `linger.ms` of librdkafka and of the Java client.
 const LINGER_MS_DEFAULT: u32 = 5;

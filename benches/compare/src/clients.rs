@@ -77,6 +77,9 @@ impl<'a> Topic<'a> {
     /// Creates the topic, and waits until all replicas exist.
     pub fn create(&self) -> anyhow::Result<()> {
         match self.cluster.kind {
+            ClusterKind::Raftline if self.system == System::RaftlineMemory => {
+                librdkafka::create(self, &[("raftline.durability", "memory")])
+            }
             ClusterKind::Kafka if self.system == System::KafkaFlush => {
                 librdkafka::create(self, &[("flush.messages", "1")])
             }
@@ -163,6 +166,7 @@ pub fn window(system: System, load: Load) -> usize {
 pub fn settings(system: System, load: Load, conditions: Conditions) -> String {
     let own = match system {
         System::Raftline
+        | System::RaftlineMemory
         | System::Kafka
         | System::KafkaFlush
         | System::Baseline

@@ -27,6 +27,7 @@ pub struct Conditions {
 #[serde(rename_all = "kebab-case")]
 pub enum Codec {
     Lz4,
+    Zstd,
 }
 
 /// The command-line options that select the [`Conditions`].
@@ -51,7 +52,7 @@ pub struct ConditionOptions {
     /// Make all producers idempotent.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     idempotent: Option<bool>,
-    /// Compress in the producers, and send log lines instead of random bytes.
+    /// Compress in the producers, and send 200 bytes of log lines instead of 1 KiB of random bytes.
     #[arg(long, value_name = "CODEC")]
     compression: Option<Codec>,
     /// Run this many consumers beside the producer; each reads all records.
@@ -169,6 +170,7 @@ impl Codec {
     pub fn name(self) -> &'static str {
         match self {
             Self::Lz4 => "lz4",
+            Self::Zstd => "zstd",
         }
     }
 }

@@ -323,7 +323,8 @@ impl<'a> Sender<'a> {
     }
 
     fn send(&mut self, due: Instant) -> anyhow::Result<()> {
-        let position = self.sent % POOL_RECORDS * RECORD_BYTES;
+        let record_bytes = self.pool.len() / POOL_RECORDS;
+        let position = self.sent % POOL_RECORDS * record_bytes;
         // The first records alternate, so that each partition gets one before the measurement.
         let partition = match self.load.is_keyed && self.sent >= self.load.partitions as usize {
             true => u32::try_from(
@@ -333,7 +334,7 @@ impl<'a> Sender<'a> {
         };
 
         let due = self.tally.due(due);
-        let mut value = self.pool.slice(position..position + RECORD_BYTES);
+        let mut value = self.pool.slice(position..position + record_bytes);
         if self.load.is_end_to_end {
             let stamp = due.0.to_le_bytes();
             value = [&stamp[..], &value[stamp.len()..]].concat().into();
@@ -349,7 +350,7 @@ pub fn latency_histogram() -> Histogram<u64> {
     Histogram::new_with_bounds(1, LATENCY_US_MAX, 3).expect("the bounds are in range")
 }
 
-/// The size of each value. Records have no key.
+/// The size of each value that is not compressed.
 pub const RECORD_BYTES: usize = 1024;
 const KEYS: usize = 100_000;
 const KEY_HASHER: BuildHasherDefault<DefaultHasher> = BuildHasherDefault::new();

@@ -65,13 +65,14 @@ fn blocks(results: &Results, bars: &[Bar]) -> Vec<Block> {
         ..
     } = results;
 
+    let record_bytes = crate::values::record_bytes(results.conditions.compression);
     let mut blocks = vec![
         Block::Text(format!(
             "{command} took {run_seconds:.0} s on {machine}. {}.",
             results.versions.join("; ")
         )),
         Block::Text(format!(
-            "Three brokers and three replicas; records of 1 KiB. Each turn has {lead_in_seconds} s \
+            "Three brokers and three replicas; records of {record_bytes} bytes. Each turn has {lead_in_seconds} s \
              of lead-in and {turn_seconds} s that are measured. Figures are medians of the turns, but Kafka's are \
              those of its best turn. At a set rate, latency \
              counts from when a record was due. All systems keep running; \

@@ -3,7 +3,6 @@
 use crate::cases::{Case, Work};
 use crate::conditions::Conditions;
 use crate::limits::Limits;
-use crate::load::RECORD_BYTES;
 use crate::systems::{ClusterKind, System};
 use crate::trials::TrialResults;
 use crate::warm_up::WarmUp;
@@ -58,6 +57,8 @@ pub struct Turn {
     pub seconds: f64,
     /// The number of records acknowledged or consumed.
     pub records: u64,
+    /// The size of each value before compression.
+    pub record_bytes: usize,
     /// The number of scheduled records that were never sent because the system was too far behind. If it is not zero,
     /// the true latencies are higher than the reported ones.
     pub unsent: u64,
@@ -178,7 +179,7 @@ impl Turn {
 
     /// Returns the throughput of record values, in millions of bytes per second.
     pub fn megabytes_per_second(&self) -> f64 {
-        self.records_per_second() * RECORD_BYTES as f64 / 1e6
+        self.records_per_second() * self.record_bytes as f64 / 1e6
     }
 
     /// Returns the records per CPU-second of the brokers and the load generator together.

@@ -14,6 +14,8 @@ pub enum System {
     Kafka,
     /// Raftline through its own client.
     RaftlineNative,
+    /// The same Raftline brokers, on topics with raftline.durability=memory.
+    RaftlineMemory,
     /// The same Kafka brokers, on topics with flush.messages=1.
     KafkaFlush,
     /// Raftline through Kafka's Java client.
@@ -49,7 +51,7 @@ impl System {
     /// Returns the system's cluster, or `None` if this program's fake brokers serve it.
     pub fn cluster_kind(self) -> Option<ClusterKind> {
         match self {
-            Self::Raftline | Self::RaftlineNative | Self::RaftlineJava => {
+            Self::Raftline | Self::RaftlineNative | Self::RaftlineJava | Self::RaftlineMemory => {
                 Some(ClusterKind::Raftline)
             }
             Self::Kafka | Self::KafkaFlush | Self::KafkaJava => Some(ClusterKind::Kafka),
@@ -64,7 +66,12 @@ impl System {
     pub fn uses_librdkafka(self) -> bool {
         matches!(
             self,
-            Self::Raftline | Self::Kafka | Self::KafkaFlush | Self::Baseline | Self::ClientAlone
+            Self::Raftline
+                | Self::RaftlineMemory
+                | Self::Kafka
+                | Self::KafkaFlush
+                | Self::Baseline
+                | Self::ClientAlone
         )
     }
 
@@ -72,7 +79,7 @@ impl System {
     pub fn is_durable(self) -> bool {
         !matches!(
             self,
-            Self::Kafka | Self::KafkaJava | Self::Nats | Self::ClientAlone
+            Self::RaftlineMemory | Self::Kafka | Self::KafkaJava | Self::Nats | Self::ClientAlone
         )
     }
 
@@ -89,7 +96,9 @@ impl System {
             }
             Self::KafkaJava => Some(Self::RaftlineJava),
             Self::Nats | Self::NatsSync | Self::Rabbitmq => Some(Self::RaftlineNative),
-            Self::Raftline | Self::RaftlineNative | Self::RaftlineJava => None,
+            Self::Raftline | Self::RaftlineNative | Self::RaftlineJava | Self::RaftlineMemory => {
+                None
+            }
         }
     }
 
@@ -98,6 +107,7 @@ impl System {
             Self::Raftline => "Raftline, librdkafka",
             Self::RaftlineNative => "Raftline, native",
             Self::RaftlineJava => "Raftline, Java client",
+            Self::RaftlineMemory => "Raftline, durability=memory",
             Self::Baseline => "Raftline baseline, librdkafka",
             Self::KafkaJava => "Kafka, Java client",
             Self::Kafka => "Kafka, defaults",
@@ -119,6 +129,7 @@ impl System {
             | Self::NatsSync
             | Self::Rabbitmq => "synced on 2 of 3",
             Self::Kafka | Self::KafkaJava => "in the page cache of 3 of 3, not synced",
+            Self::RaftlineMemory => "in the memory of 2 of 3, not synced",
             Self::KafkaFlush => "synced on 3 of 3",
             Self::Nats => "in the page cache of 2 of 3, synced every 2 min",
             Self::ClientAlone => "nothing: read and thrown away",

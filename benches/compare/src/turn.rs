@@ -107,6 +107,7 @@ impl Testbed<'_> {
         };
 
         Ok(Turn {
+            record_bytes: values::record_bytes(topic.conditions().compression),
             records_a_batch: topic.records_a_batch()?,
             ..turn
         })
@@ -462,7 +463,7 @@ fn check_delays(system: System, cluster: &Cluster, turn: &Turn) -> anyhow::Resul
     if conditions.round_trip_ms.is_some() {
         // Each record goes to two followers. The bound leaves space for one that lags, and for compression.
         let record_bytes_min = match conditions.compression {
-            Some(_) => RECORD_BYTES / 16,
+            Some(_) => values::record_bytes(conditions.compression) / 16,
             None => RECORD_BYTES,
         };
         ensure!(
@@ -500,6 +501,7 @@ fn turn_of(samples: &[Sample], compiling: f64) -> anyhow::Result<Turn> {
     Ok(Turn {
         seconds,
         records,
+        record_bytes: RECORD_BYTES,
         cores: Cores {
             brokers,
             compiling,
@@ -516,7 +518,7 @@ fn turn_of(samples: &[Sample], compiling: f64) -> anyhow::Result<Turn> {
     })
 }
 
-/// The number of records that the consume benchmark reads. They total 128 MiB, which is more than CPU caches hold, and
+/// The number of records that the consume benchmark reads. Without compression, they total 128 MiB, which is more than CPU caches hold, and
 /// form a whole number of batches per partition.
 pub const CONSUMED_RECORDS: u32 = 128 << 10;
 const QUIET_SPAN: Duration = Duration::from_millis(400);

@@ -8,18 +8,27 @@ use rand::{Rng as _, RngExt as _};
 
 /// Returns [`POOL_RECORDS`] values back to back: log lines if the producers compress, and otherwise random bytes.
 pub fn pool(compression: Option<Codec>) -> Bytes {
+    let pool_bytes = POOL_RECORDS * record_bytes(compression);
     let mut pool = Vec::new();
     if compression.is_some() {
-        while pool.len() < POOL_BYTES {
+        while pool.len() < pool_bytes {
             pool.extend(log_line().bytes());
         }
-        pool.truncate(POOL_BYTES);
+        pool.truncate(pool_bytes);
     } else {
-        pool.resize(POOL_BYTES, 0);
+        pool.resize(pool_bytes, 0);
         rand::rng().fill_bytes(&mut pool);
     }
 
     pool.into()
+}
+
+/// Returns the size of each value. Records have no key.
+pub const fn record_bytes(compression: Option<Codec>) -> usize {
+    match compression {
+        Some(_) => LOG_RECORD_BYTES,
+        None => RECORD_BYTES,
+    }
 }
 
 fn log_line() -> String {
@@ -39,6 +48,6 @@ fn log_line() -> String {
 }
 
 /// The number of distinct values. No batch is large enough to hold one twice.
-pub const POOL_RECORDS: usize = 4099;
-const POOL_BYTES: usize = POOL_RECORDS * RECORD_BYTES;
+pub const POOL_RECORDS: usize = 5003;
+const LOG_RECORD_BYTES: usize = 200;
 const SERVICES: [&str; 4] = ["checkout", "inventory", "payments", "shipping"];

@@ -1,7 +1,7 @@
 //! Warms up a cluster by applying load in rounds. Kafka gets rounds until its records per CPU-second stop improving.
 //! The other systems do not recompile while they run, and get one short round.
 
-use crate::cases::{CONSUME_SMALL, Case, FLAT, PACED, PARTITIONS};
+use crate::cases::{BUSY_END_TO_END, CONSUME_SMALL, Case, END_TO_END, FLAT, PACED, PARTITIONS};
 use crate::clock;
 use crate::load::Timing;
 use crate::results::{Results, median, quotient};
@@ -124,7 +124,7 @@ impl WarmUp {
 
 /// Warms up the Java client against Raftline. A cold consumer fetches less often, and so seems cheaper for the brokers.
 pub fn warm_java_client(testbed: &Testbed) -> anyhow::Result<()> {
-    let work = Case::EndToEnd
+    let work = END_TO_END
         .work(&Results::default())
         .context("a warm-up has no derived load")?;
     let timing = Timing {
@@ -140,7 +140,7 @@ pub fn warm_java_client(testbed: &Testbed) -> anyhow::Result<()> {
 /// compiles the code that it runs most often.
 fn jvm_loads(cases: &[Case]) -> Vec<(Case, u64)> {
     let mut loads = vec![(PACED, 12), (Case::Single, 4), (FLAT, 2)];
-    for case in [Case::EndToEnd, CONSUME_SMALL] {
+    for case in [END_TO_END, BUSY_END_TO_END, CONSUME_SMALL] {
         if cases.contains(&case) {
             loads.push((case, 4));
         }

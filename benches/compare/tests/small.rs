@@ -71,8 +71,23 @@ fn the_delays_reach_every_system() {
 #[test]
 fn every_raftline_client_compresses_over_tls() {
     let systems = "raftline,raftline-native,raftline-java";
-    let json = report(systems, "end-to-end", "--tls --compression lz4");
-    assert_eq!(list(&json["cases"][0]["rows"]).len(), 3);
+    for codec in ["lz4", "zstd"] {
+        let json = report(
+            systems,
+            "end-to-end",
+            &format!("--tls --compression {codec}"),
+        );
+        assert_eq!(list(&json["cases"][0]["rows"]).len(), 3);
+    }
+}
+
+#[test]
+fn memory_durability_waits_for_no_fsync() {
+    let json = report("raftline,raftline-memory", "single", "--fsync-ms 50");
+    let p50 = |row: usize| number(&json["cases"][0]["rows"][row]["turns"][0]["latency"]["p50"]);
+
+    assert!(p50(0) >= 50.0);
+    assert!(p50(1) < 50.0);
 }
 
 #[test]

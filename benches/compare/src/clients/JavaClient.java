@@ -34,18 +34,19 @@ import org.apache.kafka.common.serialization.ByteArraySerializer;
 public final class JavaClient {
     private static final ExecutorService THREADS = Executors.newCachedThreadPool();
     private static final Properties SETTINGS = new Properties();
-    private static final int RECORD_BYTES = 1024;
 
     private static byte[] valuePool;
+    private static int recordBytes;
     private static volatile Sender sender;
     private static volatile Subscriber subscriber;
 
-    /** The arguments are the port, a file with settings for all clients, and a file with the records' values. */
+    /** The arguments are the port, a file with settings for all clients, a file with the records' values, and their size. */
     public static void main(String[] args) throws Exception {
         try (var reader = Files.newBufferedReader(Path.of(args[1]))) {
             SETTINGS.load(reader);
         }
         valuePool = Files.readAllBytes(Path.of(args[2]));
+        recordBytes = Integer.parseInt(args[3]);
 
         var listener = new ServerSocket(Integer.parseInt(args[0]), 0, InetAddress.getByName("127.0.0.1"));
         while (true) {
@@ -112,7 +113,7 @@ public final class JavaClient {
         /** Records per second, or 0 to send whenever the window allows. */
         private final double rate;
         private final Semaphore window;
-        private final byte[][] values = new byte[valuePool.length / RECORD_BYTES][];
+        private final byte[][] values = new byte[valuePool.length / recordBytes][];
         private final Random random = new Random();
 
         private volatile long measuredFrom = Long.MAX_VALUE;
@@ -127,7 +128,7 @@ public final class JavaClient {
             rate = Double.parseDouble(words[6]);
             window = new Semaphore(Integer.parseInt(words[7]));
 
-            Arrays.setAll(values, index -> Arrays.copyOfRange(valuePool, index * RECORD_BYTES, (index + 1) * RECORD_BYTES));
+            Arrays.setAll(values, index -> Arrays.copyOfRange(valuePool, index * recordBytes, (index + 1) * recordBytes));
 
             var config = config(words[1]);
             config.put("acks", "all");

@@ -48,7 +48,8 @@ impl JavaClient {
             .args(["-Xms512M", "-Xmx512M"])
             .arg(source)
             .arg(port.to_string())
-            .args([settings_file, values_file]);
+            .args([settings_file, values_file])
+            .arg(values::record_bytes(conditions.compression).to_string());
 
         let process = Process::start(command, folders.logs.join("java-client.log"))?;
         process.wait_until_listening(port)?;

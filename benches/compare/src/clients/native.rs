@@ -35,6 +35,7 @@ pub(super) fn producer(topic: &Topic, tally: &Arc<Tally>) -> anyhow::Result<Box<
     let client = connect(topic)?;
     let config = match topic.conditions().compression {
         Some(Codec::Lz4) => ProducerConfig::default().compression(Compression::Lz4),
+        Some(Codec::Zstd) => ProducerConfig::default().compression(Compression::Zstd),
         None => ProducerConfig::default(),
     };
 

@@ -48,7 +48,7 @@ pub(super) fn of_comparison(comparison: &Comparison) -> Option<Chart> {
         | Case::Single
         | Case::Half { .. }
         | Case::Sweep { .. }
-        | Case::EndToEnd => Chart::new(
+        | Case::EndToEnd { .. } => Chart::new(
             "Latency in milliseconds, by percentile",
             Axis::Nines,
             curves(latencies),

@@ -161,7 +161,7 @@ fn axes(rates: &Scale, latencies: &Scale) -> Vec<String> {
     lines.push(label(
         PANEL_WIDTH / 2.0,
         36.0,
-        "thousands of 1 KiB records per second",
+        "thousands of records per second",
     ));
     lines
 }
@@ -210,6 +210,7 @@ fn classes(system: System) -> &'static str {
         System::Nats => "nats",
         System::NatsSync => "nats dotted",
         System::Rabbitmq => "rabbitmq",
+        System::RaftlineMemory => "other dashed",
         System::Baseline | System::ClientAlone => "other",
     }
 }

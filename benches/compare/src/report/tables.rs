@@ -124,12 +124,12 @@ fn figures<'a>(case: Case, conditions: Conditions) -> Vec<Column<'a>> {
             QUIET_P99,
         ],
         Case::Flat { .. } => &[EFFICIENCY, BROKER_EFFICIENCY, P50, P99],
+        Case::EndToEnd { .. } => &[P50, P99, BROKER_EFFICIENCY],
         Case::Paced { .. }
         | Case::Keyed { .. }
         | Case::Single
         | Case::Half { .. }
-        | Case::Sweep { .. }
-        | Case::EndToEnd => &[
+        | Case::Sweep { .. } => &[
             P50,
             P99,
             ("p99.9 ms", |turn| Some(turn.latency.as_ref()?.p999)),
@@ -206,9 +206,8 @@ fn ratios<'a>(case: Case, results: &'a Results) -> Vec<Column<'a>> {
             &[P50, P99, BROKER_CORES],
             (partitions != PARTITIONS).then_some((KEYED, P50)),
         ),
-        Case::Single | Case::Half { .. } | Case::Sweep { .. } | Case::EndToEnd => {
-            (&[P50, P99, BROKER_CORES], None)
-        }
+        Case::EndToEnd { .. } => (&[P50, P99, BROKER_EFFICIENCY], None),
+        Case::Single | Case::Half { .. } | Case::Sweep { .. } => (&[P50, P99, BROKER_CORES], None),
     };
 
     let mut columns: Vec<Column> = Vec::new();
@@ -262,7 +261,7 @@ fn against_minimum<'a>(case: Case, conditions: Conditions) -> Option<Column<'a>>
         | Case::Single
         | Case::Half { .. }
         | Case::Sweep { .. }
-        | Case::EndToEnd => ("p50 ÷ minimum", P50.1),
+        | Case::EndToEnd { .. } => ("p50 ÷ minimum", P50.1),
         Case::Flat { .. }
         | Case::Fixed { .. }
         | Case::ConsumerCost { .. }
@@ -287,7 +286,7 @@ fn shares(case: Case, results: &Results) -> Vec<Column<'_>> {
         | Case::Requests
         | Case::Half { .. }
         | Case::Sweep { .. }
-        | Case::EndToEnd => vec![
+        | Case::EndToEnd { .. } => vec![
             share("p50 in syncs", Turn::p50, |limits| limits.sync_ms_p50),
             share("p99 in syncs", Turn::p99, |limits| limits.sync_ms_p50),
         ],
