@@ -225,10 +225,7 @@ class Connection:
         self.socket.close()
 
     def send(self, api: Api, version: int, request: Message) -> None:
-        codec = Codec(api, version)
-        header = struct.pack(">hhih", api.key, version, 0, len(CLIENT_ID)) + CLIENT_ID + b"\0" * codec.is_flexible
-        frame = header + codec.encode(api.request, request)
-        self.socket.sendall(struct.pack(">i", len(frame)) + frame)
+        self.socket.sendall(encode_request(api, version, request))
 
     def receive_frame(self) -> bytes:
         size = self.reader.read(4)
@@ -239,6 +236,13 @@ class Connection:
     def ask(self, api: Api, version: int, request: Message) -> Message:
         self.send(api, version, request)
         return decode_response(api, version, self.receive_frame())
+
+
+def encode_request(api: Api, version: int, request: Message) -> bytes:
+    codec = Codec(api, version)
+    header = struct.pack(">hhih", api.key, version, 0, len(CLIENT_ID)) + CLIENT_ID + b"\0" * codec.is_flexible
+    frame = header + codec.encode(api.request, request)
+    return struct.pack(">i", len(frame)) + frame
 
 
 def decode_response(api: Api, version: int, frame: bytes) -> Message:

@@ -4,6 +4,7 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 
+from harness import wait_for
 from kafka_comparison.case import TIMEOUT_MS, TOPIC_RESOURCE
 from kafka_comparison.servers import Server
 from kafka_schemas import Message
@@ -120,6 +121,20 @@ class ListApi:
     expected_code: int = 0
     # Such a request also waits for the files of its logs.
     changes_logs: bool = False
+
+
+def pin_coordinators(server: Server) -> None:
+    """Makes broker 1 the coordinator of all groups and transactions."""
+    names = ["__consumer_offsets", "__transaction_state"]
+    partitions = [{"PartitionIndex": index, "Replicas": [1, 2, 3]} for index in range(16)]
+    server.must("AlterPartitionReassignments", {"Topics": [{"Name": name, "Partitions": partitions} for name in names]})
+
+    def leads_all() -> bool:
+        server.ask("ElectLeaders", {"TopicPartitions": None})
+        topics = server.must("Metadata", {"Topics": [{"Name": name} for name in names]})["Topics"]
+        return all(partition["LeaderId"] == 1 for topic in topics for partition in topic["Partitions"])
+
+    wait_for("broker 1 leads the internal topics", leads_all)
 
 
 def create_topics(it: Fixtures) -> Message:
