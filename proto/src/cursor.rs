@@ -194,7 +194,22 @@ impl<'a> Reader<'a> {
         }
     }
 
+    #[inline]
     fn unsigned_varint(&mut self, max: u64) -> Result<u64, CursorError> {
+        // Nearly all numbers in a record have one or two bytes, which cannot overflow.
+        let (value, rest) = match *self.rest {
+            [low @ ..0x80, ref rest @ ..] => (u64::from(low), rest),
+            [low, high @ ..0x80, ref rest @ ..] => {
+                (u64::from(low & 0x7f) | u64::from(high) << 7, rest)
+            }
+            _ => return self.long_varint(max),
+        };
+
+        self.rest = rest;
+        Ok(value)
+    }
+
+    fn long_varint(&mut self, max: u64) -> Result<u64, CursorError> {
         let mut value: u64 = 0;
         let mut shift = 0;
         for (at, &byte) in self.rest.iter().enumerate() {

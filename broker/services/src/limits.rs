@@ -202,15 +202,15 @@ pub const DECOMPRESSED_BYTES_BASE: usize = 64 << 20;
 /// ratios never exhaust it.
 pub const DECOMPRESSED_BYTES_PER_BYTE: usize = 16;
 
-/// The most decompressed bytes of one request that are validated on the connection's own thread. Avoiding the thread
-/// pool saves two thread switches.
-pub const INLINE_DECOMPRESSED_BYTES: usize = 64 << 10;
+/// The most decompressed bytes of one request that are validated on the connection's own thread, which takes about a
+/// millisecond. It fits a full batch of librdkafka. Avoiding the thread pool saves two thread switches.
+pub const INLINE_DECOMPRESSED_BYTES: usize = 1 << 20;
 
-/// Compressed batches larger than this are always validated on the thread pool, never on the connection's own thread.
-pub const INLINE_BATCH_BYTES_MAX: usize = 8 << 10;
+/// Each byte of a gzip or zstd batch counts as at least this many of `INLINE_DECOMPRESSED_BYTES`. A few bytes can make
+/// these decoders build their tables again without any output.
+pub const INLINE_TABLE_CODEC_WEIGHT: usize = 16;
 
-/// Small compressed batches are validated on the connection's own thread, up to `INLINE_DECOMPRESSED_BYTES` per
-/// request. Each batch counts as at least this many bytes, for the cost of setting up a decompressor.
+/// Each batch counts as at least this many of `INLINE_DECOMPRESSED_BYTES`, for the cost of setting up a decompressor.
 pub const INLINE_SETUP_BYTES: usize = 4 << 10;
 
 /// One principal's smallest share of the memory for Kafka requests: one request of the maximum size.

@@ -5,10 +5,12 @@
 
 pub(super) mod decoder;
 mod lz4;
+pub(super) mod window;
 
 use super::{BatchError, Codec};
 use crate::cursor::Reader;
 use std::io::{Read, Write};
+use window::Window;
 
 /// Compresses `records` at the default level. It cannot fail, because the codecs write to memory.
 pub(super) fn compress(codec: Codec, records: &[u8]) -> Vec<u8> {
@@ -136,10 +138,10 @@ fn compress_snappy(records: &[u8]) -> std::io::Result<Vec<u8>> {
 /// Decompresses snappy in xerial's framing, as Java and librdkafka write it, or as one raw block, as some other clients
 /// do.
 fn decompress_snappy(packed: &[u8], bytes_max: usize) -> Result<Vec<u8>, BatchError> {
-    let mut unpacked = Vec::new();
+    let mut unpacked = Window::default();
     let Some(framed) = packed.strip_prefix(&XERIAL_MAGIC) else {
         decompress_snappy_block(packed, bytes_max, &mut unpacked)?;
-        return Ok(unpacked);
+        return Ok(unpacked.into_unread());
     };
 
     let malformed = |_| BatchError::Unpack {
@@ -155,14 +157,14 @@ fn decompress_snappy(packed: &[u8], bytes_max: usize) -> Result<Vec<u8>, BatchEr
         decompress_snappy_block(block, bytes_max, &mut unpacked)?;
     }
 
-    Ok(unpacked)
+    Ok(unpacked.into_unread())
 }
 
 /// Appends one raw block's content to `unpacked`.
 fn decompress_snappy_block(
     block: &[u8],
     bytes_max: usize,
-    unpacked: &mut Vec<u8>,
+    unpacked: &mut Window,
 ) -> Result<(), BatchError> {
     let malformed = BatchError::Unpack {
         codec: Codec::Snappy,
@@ -174,18 +176,16 @@ fn decompress_snappy_block(
         return Err(malformed);
     }
 
-    let from = unpacked.len();
-    let up_to = from.checked_add(size).filter(|up_to| *up_to <= bytes_max);
-    let up_to = up_to.ok_or_else(|| too_large(Codec::Snappy, bytes_max))?;
-    unpacked.resize(up_to, 0);
+    if unpacked.unread().len().saturating_add(size) > bytes_max {
+        return Err(too_large(Codec::Snappy, bytes_max));
+    }
 
-    let written = snap::raw::Decoder::new()
-        .decompress(block, &mut unpacked[from..])
-        .map_err(|_| malformed)?;
-    if written == size {
-        Ok(())
-    } else {
-        Err(malformed)
+    match snap::raw::Decoder::new().decompress(block, unpacked.space(size)) {
+        Ok(written) if written == size => {
+            unpacked.advance(size);
+            Ok(())
+        }
+        _ => Err(malformed),
     }
 }
 

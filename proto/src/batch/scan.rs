@@ -1,6 +1,7 @@
 //! Streaming validation of a batch's records. Memory use is bounded by the largest record, not by the batch.
 
 use super::compression::decoder::Decoder;
+use super::compression::window::Window;
 use super::record::{Position, Record, Records};
 use super::{BatchError, BatchHeader, Codec, HEADER_BYTES, RecordError};
 
@@ -29,7 +30,7 @@ pub fn scan(
         decompressed_bytes: 0,
         visit,
     };
-    let result = scanner.run(batch);
+    let result = Window::reuse(|window| scanner.run(batch, window));
     Scanned {
         decompressed_bytes: scanner.decompressed_bytes,
         result,
@@ -43,7 +44,7 @@ struct Scanner<'a> {
 }
 
 impl Scanner<'_> {
-    fn run(&mut self, batch: &[u8]) -> Result<(), BatchError> {
+    fn run(&mut self, batch: &[u8], window: &mut Window) -> Result<(), BatchError> {
         let header = BatchHeader::decode(batch)?;
         let codec = header.attributes.codec()?;
         let body = &batch[HEADER_BYTES..];
@@ -51,20 +52,18 @@ impl Scanner<'_> {
             return self.visit_rest(Records::new(&header, body));
         };
 
-        // The decompressed bytes from the start of the next record on.
-        let mut window = Vec::new();
+        // The window's unread bytes start with the next record.
         let mut position = Position::default();
-        while self.refill(&mut decoder, codec, &mut window)? {
-            let mut records = Records::resume(&header, position, &window);
+        while self.refill(&mut decoder, codec, window)? {
+            let mut records = Records::resume(&header, position, window.unread());
             while !records.needs_more_bytes() {
                 self.visit_next(&mut records)?;
             }
             position = records.checkpoint();
-            let consumed = window.len() - records.remaining();
-            window.drain(..consumed);
+            window.keep_last(records.remaining());
         }
 
-        self.visit_rest(Records::resume(&header, position, &window))
+        self.visit_rest(Records::resume(&header, position, window.unread()))
     }
 
     /// Appends decompressed bytes to `window`. Returns false at the end of the stream.
@@ -72,16 +71,16 @@ impl Scanner<'_> {
         &mut self,
         decoder: &mut Decoder<'_>,
         codec: Codec,
-        window: &mut Vec<u8>,
+        window: &mut Window,
     ) -> Result<bool, BatchError> {
         let too_large = BatchError::UnpackedTooLarge {
             codec,
             max: self.bytes_max as u64,
         };
-        let before = window.len();
+        let before = window.unread().len();
         let appended = decoder.append(window, self.bytes_max - self.decompressed_bytes);
 
-        self.decompressed_bytes += window.len() - before;
+        self.decompressed_bytes += window.unread().len() - before;
         match appended {
             Err(BatchError::UnpackedTooLarge { .. }) => Err(too_large),
             Ok(_) if self.decompressed_bytes > self.bytes_max => Err(too_large),

@@ -52,6 +52,17 @@ fn value_sizes(batch: &[u8]) -> Result<Vec<usize>, BatchError> {
 }
 
 #[test]
+fn a_failed_scan_leaves_nothing_for_the_next_one() {
+    for codec in CODECS {
+        let rejected = build(codec, &[1000; 50]);
+        let scanned = batch::scan(&rejected, usize::MAX, &mut |_, _| Err(RecordError::NoKey));
+        assert!(scanned.result.is_err(), "{codec}");
+
+        assert_eq!(value_sizes(&build(codec, &[7])), Ok(vec![7]), "{codec}");
+    }
+}
+
+#[test]
 fn records_are_read_across_buffer_boundaries() {
     let small: Vec<usize> = (0..3000).map(|n| n % 131).collect();
     for sizes in [

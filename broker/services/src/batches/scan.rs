@@ -1,20 +1,20 @@
 //! Decides on which thread a batch's records are validated, and how much one request may decompress.
 //!
-//! Small compressed batches are decompressed on the connection's own thread, and all other compressed batches on a
+//! A request's first megabyte of records is decompressed on the connection's own thread, and all further batches on a
 //! thread pool. The caller awaits each validation before it submits its next batch, so batches reach their partitions
 //! in the order in which they arrived.
 
 use super::{BatchRefusal, BatchValidator};
 use crate::fair_budget::FairBudget;
 use crate::limits::{
-    DECOMPRESSED_BYTES_BASE, DECOMPRESSED_BYTES_PER_BYTE, INLINE_BATCH_BYTES_MAX,
-    INLINE_DECOMPRESSED_BYTES, INLINE_SETUP_BYTES, VALIDATION_THREADS,
+    DECOMPRESSED_BYTES_BASE, DECOMPRESSED_BYTES_PER_BYTE, INLINE_DECOMPRESSED_BYTES,
+    INLINE_SETUP_BYTES, INLINE_TABLE_CODEC_WEIGHT, VALIDATION_THREADS,
 };
 use crate::request::{ANONYMOUS, RequestContext};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use raftline_engine::background::thread_pool::{Queued, ThreadPool};
-use raftline_proto::batch::{self, BatchError, Record, RecordError, Scanned};
+use raftline_proto::batch::{self, BatchError, BatchHeader, Codec, Record, RecordError, Scanned};
 use raftline_proto::limits::{BATCH_BYTES_MAX, BATCH_DECOMPRESSED_BYTES_MAX};
 use std::sync::Arc;
 use tokio::sync::oneshot;
@@ -57,10 +57,15 @@ impl<'a> ScanBudget<'a> {
         Ok(())
     }
 
-    /// Validates the records of a small batch on the calling thread. Returns `None` if the batch must be validated on a
+    /// Validates the records of a batch on the calling thread. Returns `None` if the batch must be validated on a
     /// separate thread pool instead.
     fn scan_inline<V: RecordVisitor>(&mut self, batch: &[u8], visitor: &V) -> Option<(V, Scanned)> {
-        if batch.len() > INLINE_BATCH_BYTES_MAX || self.inline_bytes_left < INLINE_SETUP_BYTES {
+        let weight = match BatchHeader::decode(batch).and_then(|header| header.attributes.codec()) {
+            Ok(Codec::Lz4 | Codec::Snappy) => 1,
+            _ => INLINE_TABLE_CODEC_WEIGHT,
+        };
+        let cost_min = (batch.len() * weight).max(INLINE_SETUP_BYTES);
+        if cost_min > self.inline_bytes_left {
             return None;
         }
 
@@ -69,7 +74,7 @@ impl<'a> ScanBudget<'a> {
             .inline_bytes_left
             .min(batch.len() * DECOMPRESSED_BYTES_PER_BYTE);
         let (visitor, scanned) = run(batch, bytes_max, visitor.clone());
-        let cost = scanned.decompressed_bytes.max(INLINE_SETUP_BYTES);
+        let cost = scanned.decompressed_bytes.max(cost_min);
         self.inline_bytes_left = self.inline_bytes_left.saturating_sub(cost);
         (!matches!(scanned.result, Err(BatchError::UnpackedTooLarge { .. })))
             .then_some((visitor, scanned))
@@ -235,7 +240,7 @@ impl Drop for ValidationPool {
 mod tests {
     use super::*;
     use crate::request::GRPC;
-    use raftline_proto::batch::{Builder, Codec};
+    use raftline_proto::batch::Builder;
     use raftline_proto::time::Timestamp;
 
     #[derive(Clone)]
@@ -256,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_few_small_batches_are_scanned_inline() {
+    fn inline_scans_are_bounded_by_their_ratio_and_their_number() {
         let client = RequestContext::anonymous(GRPC.into(), None);
         assert!(
             ScanBudget::new(&client)
@@ -266,10 +271,30 @@ mod tests {
 
         let mut budget = ScanBudget::new(&client);
         let small = zeros(500);
-        let inline = (0..100)
+        let inline = (0..1000)
             .filter_map(|_| budget.scan_inline(&small, &AcceptAll))
             .count();
         assert_eq!(inline, INLINE_DECOMPRESSED_BYTES / INLINE_SETUP_BYTES);
+    }
+
+    #[test]
+    fn only_codecs_without_tables_scan_a_large_batch_inline() {
+        let client = RequestContext::anonymous(GRPC.into(), None);
+        let numbers = (0..100_000_u32).map(|number| number.wrapping_mul(2_654_435_761));
+        let value: Vec<u8> = numbers.flat_map(u32::to_le_bytes).collect();
+
+        for (codec, is_inline) in [
+            (Codec::Lz4, true),
+            (Codec::Snappy, true),
+            (Codec::Gzip, false),
+            (Codec::Zstd, false),
+        ] {
+            let mut builder = Builder::new(codec);
+            builder.push(Timestamp(0), None, Some(&value), &[]).unwrap();
+
+            let scanned = ScanBudget::new(&client).scan_inline(&builder.build(), &AcceptAll);
+            assert_eq!(scanned.is_some(), is_inline, "{codec}");
+        }
     }
 
     #[tokio::test]

@@ -1,6 +1,7 @@
 //! Incremental decompression, for validating the batches that producers send.
 
 use super::lz4::Lz4Frame;
+use super::window::Window;
 use super::{XERIAL_MAGIC, decompress_snappy_block};
 use crate::batch::{BatchError, Codec};
 use crate::cursor::Reader;
@@ -26,6 +27,7 @@ impl<'a> Decoder<'a> {
         let decoder = match codec {
             Codec::None => return Ok(None),
             Codec::Gzip => Some(Self::Stream(codec, Box::new(MultiGzDecoder::new(body)))),
+            // A reused context would keep a longer history than the frame's window, and accept references into it.
             Codec::Zstd => {
                 let stream = zstd::stream::read::Decoder::with_buffer(body).ok();
                 stream.map(|stream| Self::Stream(codec, Box::new(stream)))
@@ -54,17 +56,16 @@ impl<'a> Decoder<'a> {
     /// [`BatchError::UnpackedTooLarge`].
     pub(in crate::batch) fn append(
         &mut self,
-        output: &mut Vec<u8>,
+        output: &mut Window,
         bytes_left: usize,
     ) -> Result<bool, BatchError> {
         let block = match self {
             Self::Stream(codec, stream) => {
                 let step = STEP_BYTES.min(bytes_left.saturating_add(1));
-                output.reserve(step);
-                let read = stream.take(step as u64).read_to_end(output);
-                return read
-                    .map(|bytes| bytes > 0)
-                    .map_err(|_| BatchError::Unpack { codec: *codec });
+                let read = stream.read(output.space(step));
+                let bytes = read.map_err(|_| BatchError::Unpack { codec: *codec })?;
+                output.advance(bytes);
+                return Ok(bytes > 0);
             }
             Self::Lz4(frame) => return frame.append_block(output, bytes_left),
             Self::RawSnappy(block) => block.take(),
@@ -81,7 +82,7 @@ impl<'a> Decoder<'a> {
 
         let Some(block) = block else { return Ok(false) };
 
-        decompress_snappy_block(block, output.len().saturating_add(bytes_left), output)
-            .map(|()| true)
+        let bytes_max = output.unread().len().saturating_add(bytes_left);
+        decompress_snappy_block(block, bytes_max, output).map(|()| true)
     }
 }

@@ -3,6 +3,7 @@
 //! `lz4_flex`'s frame decoder is unsuitable for validation. It accepts linked blocks, legacy frames, a missing end mark and trailing
 //! bytes, each of which stops Kafka's Java client or librdkafka. It also zeroes a whole block (up to 4 MiB) for every batch.
 
+use super::window::Window;
 use crate::batch::{BatchError, Codec};
 use crate::cursor::Reader;
 use lz4_flex::block::{DecompressError, decompress_into};
@@ -23,6 +24,9 @@ const STORED: u32 = 1 << 31;
 /// The factor by which the output buffer is sized, since an LZ4 block does not state its decompressed size. The buffer
 /// starts at this multiple of the input, and grows by the same factor.
 const GROWTH: usize = 8;
+
+/// The block size of Kafka's clients, and the least space into which a block is decompressed.
+const USUAL_BLOCK_BYTES: usize = 64 << 10;
 
 const MALFORMED: BatchError = BatchError::Unpack { codec: Codec::Lz4 };
 
@@ -76,7 +80,7 @@ impl<'a> Lz4Frame<'a> {
     /// Appends the content of the next block, at most `bytes_left` bytes. Returns false at the end mark.
     pub(super) fn append_block(
         &mut self,
-        output: &mut Vec<u8>,
+        output: &mut Window,
         bytes_left: usize,
     ) -> Result<bool, BatchError> {
         let size = self.input.u32().map_err(|_| MALFORMED)?;
@@ -91,17 +95,18 @@ impl<'a> Lz4Frame<'a> {
         let block = self
             .read_block((size & !STORED) as usize)
             .ok_or(MALFORMED)?;
-        let from = output.len();
+        let from = output.unread().len();
 
         if size & STORED == 0 {
             self.decompress(block, output, bytes_left)?;
         } else if block.len() <= bytes_left {
-            output.extend_from_slice(block);
+            output.space(block.len()).copy_from_slice(block);
+            output.advance(block.len());
         } else {
             return Err(too_large(bytes_left));
         }
 
-        let content = &output[from..];
+        let content = &output.unread()[from..];
         self.content_bytes += content.len() as u64;
         if let Some(hash) = &mut self.content_hash {
             hash.write(content);
@@ -128,18 +133,16 @@ impl<'a> Lz4Frame<'a> {
     fn decompress(
         &self,
         block: &[u8],
-        output: &mut Vec<u8>,
+        output: &mut Window,
         bytes_left: usize,
     ) -> Result<(), BatchError> {
-        let from = output.len();
         let limit = self.block_bytes_max.min(bytes_left);
-        let mut capacity = block.len().max(1);
+        let mut capacity = block.len().max(USUAL_BLOCK_BYTES / GROWTH);
         loop {
             capacity = (capacity * GROWTH).min(limit);
-            output.resize(from + capacity, 0);
-            match decompress_into(block, &mut output[from..]) {
+            match decompress_into(block, output.space(capacity)) {
                 Ok(written) => {
-                    output.truncate(from + written);
+                    output.advance(written);
                     return Ok(());
                 }
                 Err(DecompressError::OutputTooSmall { .. }) if capacity < limit => {}
