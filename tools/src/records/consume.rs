@@ -13,7 +13,7 @@ mod undecoded;
 use crate::support::failure::{Code, OrCode as _, require};
 use crate::support::global_options::GlobalOptions;
 
-use crate::support::format::{self, Format, record_json};
+use crate::support::format::{self, Format, RecordJson};
 use crate::support::output::OutputFormat;
 use crate::support::time;
 use crate::support::timeouts::{self, Source};
@@ -201,30 +201,40 @@ async fn read_partitions(
 
     let mut printer = Printer::new(common, &mut args);
     let mut printed = 0;
+    let mut turn = 0;
     let mut since = common.began;
     let mut changes = args.topics.watch(&admin, matched.clone());
 
     loop {
-        let source = || match &ends {
-            Some(ends) => Source::Existing(ends.missing.keys().cloned().collect()),
-            None => Source::Partitions(matched.partitions()),
-        };
-        let next = tokio::select! {
-            next = next(&mut consumer, &mut printer, ends.as_ref()) => next,
-            Some(now) = changes.recv(), if ends.is_none() => {
-                matched.follow(now, &mut consumer);
-                since = Instant::now();
-                continue;
-            }
-            // Ctrl-C ends this loop without a final count.
-            () = tokio::time::sleep(UNDECODED_REPORT_DELAY), if selector.undecoded.has_unreported() => {
-                selector.undecoded.report();
-                continue;
-            }
-            error = timeouts::wait_until_unreachable(common, &admin, since, source) => return Err(error),
+        turn += 1;
+        let next = if turn % READY_RECORDS_MAX != 0
+            && let Some(ready) = consumer.try_next().transpose()
+        {
+            ready.map(Some).map_err(anyhow::Error::from)
+        } else {
+            let source = || match &ends {
+                Some(ends) => Source::Existing(ends.missing.keys().cloned().collect()),
+                None => Source::Partitions(matched.partitions()),
+            };
+            let next = tokio::select! {
+                next = next(&mut consumer, &mut printer, ends.as_ref()) => next,
+                Some(now) = changes.recv(), if ends.is_none() => {
+                    matched.follow(now, &mut consumer);
+                    since = Instant::now();
+                    continue;
+                }
+                // Ctrl-C ends this loop without a final count.
+                () = tokio::time::sleep(UNDECODED_REPORT_DELAY), if selector.undecoded.has_unreported() => {
+                    selector.undecoded.report();
+                    continue;
+                }
+                error = timeouts::wait_until_unreachable(common, &admin, since, source) => return Err(error),
+            };
+
+            since = Instant::now();
+            next
         };
 
-        since = Instant::now();
         if let (Err(error), None) = (&next, &ends)
             && let Some(
                 ConsumeError::OffsetOutOfRange { topic, .. }
@@ -277,6 +287,10 @@ async fn next(
     }
     Ok(None)
 }
+
+/// The most fetched records that are printed without a look at the timers and at changed topics, which costs more than
+/// printing a record.
+const READY_RECORDS_MAX: u64 = 256;
 
 /// How often a consumer that is waiting for records checks whether it, or the rest of its group, has reached the end
 /// offsets.
@@ -349,22 +363,18 @@ impl Printer {
         }
 
         if self.json {
-            let mut document = record_json(&record);
-            if self.has_schemas
-                && let Some(value) = record
-                    .value
-                    .as_deref()
-                    .and_then(|value| serde_json::from_slice(value).ok())
-            {
-                document["value"] = value;
-            }
+            let value = record.value.as_deref().filter(|_| self.has_schemas);
+            let document = RecordJson {
+                record: &record,
+                decoded_value: value.and_then(|value| serde_json::from_slice(value).ok()),
+            };
 
             if self.is_terminal {
-                self.out.extend_from_slice(
-                    crate::support::escape::text(&document.to_string()).as_bytes(),
-                );
+                let line = serde_json::to_string(&document)?;
+                self.out
+                    .extend_from_slice(crate::support::escape::text(&line).as_bytes());
             } else {
-                serde_json::to_writer(&mut self.out, &document).map_err(io::Error::other)?;
+                serde_json::to_writer(&mut self.out, &document)?;
             }
 
             self.out.push(b'\n');

@@ -344,22 +344,25 @@ async fn send_lines(
     let mut has_warned_of_time = false;
     let mut has_warned_of_blank = false;
     let mut key_warnings = Vec::new();
+    // The lines that have been read, with the next one last. Taking one at a time would wake the reader for each.
+    let mut received = Vec::new();
 
     while settled.failure.is_none() {
-        let line = tokio::select! {
-            biased;
-            line = lines.recv() => line,
-            Some((line, outcome)) = oldest(tickets) => {
-                settled.note(line, outcome);
-                continue;
+        let Some(input::InputLine { bytes, position }) = received.pop() else {
+            tokio::select! {
+                biased;
+                count = lines.recv_many(&mut received, input::LINES_AHEAD) => {
+                    if count == 0 {
+                        break;
+                    }
+                    received.reverse();
+                }
+                Some((line, outcome)) = oldest(tickets) => settled.note(line, outcome),
+                () = tokio::time::sleep(tombstones::SEARCH_DELAY), if !tombstones.is_empty() => {
+                    Box::pin(copy_tombstones(tombstones, producer, tickets, settled)).await?;
+                }
             }
-            () = tokio::time::sleep(tombstones::SEARCH_DELAY), if !tombstones.is_empty() => {
-                Box::pin(copy_tombstones(tombstones, producer, tickets, settled)).await?;
-                continue;
-            }
-        };
-        let Some(input::InputLine { bytes, position }) = line else {
-            break;
+            continue;
         };
 
         number += 1;

@@ -3,8 +3,10 @@
 use crate::support::lines::LINE_BYTES_MAX;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::Bytes;
-use raftline_client::ConsumedRecord;
-use serde_json::{Value, json};
+use raftline_client::{ConsumedRecord, Header};
+use serde::ser::{Serialize, SerializeMap, Serializer};
+use serde_json::Value;
+use std::borrow::Cow;
 
 /// A parsed format string.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -209,42 +211,77 @@ fn headers(record: &ConsumedRecord, append: impl Fn(&[u8], &mut Vec<u8>), out: &
     }
 }
 
-/// Converts a record to JSON. Bytes that are not UTF-8 go into a `…_base64` field, so that nothing is lost.
-pub fn record_json(record: &ConsumedRecord) -> Value {
-    let mut document = json!({
-        "topic": &*record.topic,
-        "partition": record.partition.get(),
-        "offset": record.offset.get(),
-        "timestamp": record.timestamp.get(),
-    });
-    put_bytes(&mut document, "key", record.key.as_deref());
-    put_bytes(&mut document, "value", record.value.as_deref());
-
-    let headers = record.headers.iter().map(|header| {
-        let mut document = json!({ "name": header.name });
-        put_bytes(&mut document, "value", header.value.as_deref());
-        document
-    });
-    document["headers"] = headers.collect();
-    document
+/// The JSON form of a record. Bytes that are not UTF-8 go into a `…_base64` field, so that nothing is lost.
+pub struct RecordJson<'a> {
+    pub record: &'a ConsumedRecord,
+    /// The JSON that is embedded in place of the value's text.
+    pub decoded_value: Option<Value>,
 }
 
-/// Sets the field `name` to the bytes as text, or the field `NAME_base64` if they are not UTF-8.
-pub(crate) fn put_bytes(document: &mut Value, name: &str, bytes: Option<&[u8]>) {
-    match bytes.map(std::str::from_utf8) {
-        None => document[name] = Value::Null,
-        Some(Ok(text)) => document[name] = text.into(),
-        Some(Err(_)) => {
-            document[format!("{name}_base64")] =
-                BASE64_STANDARD.encode(bytes.unwrap_or_default()).into()
+struct HeaderJson<'a>(&'a Header);
+
+impl Serialize for RecordJson<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let record = self.record;
+        let headers: Vec<_> = record.headers.iter().map(HeaderJson).collect();
+
+        let mut fields = serializer.serialize_map(None)?;
+        fields.serialize_entry("headers", &headers)?;
+        serialize_bytes(&mut fields, "key", record.key.as_deref())?;
+        fields.serialize_entry("offset", &record.offset.get())?;
+        fields.serialize_entry("partition", &record.partition.get())?;
+        fields.serialize_entry("timestamp", &record.timestamp.get())?;
+        fields.serialize_entry("topic", &*record.topic)?;
+        match &self.decoded_value {
+            Some(value) => fields.serialize_entry("value", value)?,
+            None => serialize_bytes(&mut fields, "value", record.value.as_deref())?,
         }
+        fields.end()
+    }
+}
+
+impl Serialize for HeaderJson<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut fields = serializer.serialize_map(None)?;
+        fields.serialize_entry("name", &self.0.name)?;
+        serialize_bytes(&mut fields, "value", self.0.value.as_deref())?;
+        fields.end()
+    }
+}
+
+fn serialize_bytes<M: SerializeMap>(
+    fields: &mut M,
+    name: &str,
+    bytes: Option<&[u8]>,
+) -> Result<(), M::Error> {
+    let (name, text) = bytes_field(name, bytes);
+    fields.serialize_entry(&name, &text)
+}
+
+/// Sets the field that [`bytes_field`] returns.
+pub(crate) fn put_bytes(document: &mut Value, name: &str, bytes: Option<&[u8]>) {
+    let (name, text) = bytes_field(name, bytes);
+    document[&*name] = text.into();
+}
+
+/// Returns the field `name` with the bytes as text, or the field `NAME_base64` if they are not UTF-8.
+fn bytes_field<'a>(name: &'a str, bytes: Option<&'a [u8]>) -> (Cow<'a, str>, Option<Cow<'a, str>>) {
+    let Some(bytes) = bytes else {
+        return (name.into(), None);
+    };
+
+    match str::from_utf8(bytes) {
+        Ok(text) => (name.into(), Some(text.into())),
+        Err(_) => (
+            format!("{name}_base64").into(),
+            Some(BASE64_STANDARD.encode(bytes).into()),
+        ),
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use raftline_client::Header;
     use raftline_proto::ids::{Offset, PartitionIndex};
     use raftline_proto::time::Timestamp;
 
@@ -299,7 +336,10 @@ mod tests {
 
     #[test]
     fn json_preserves_non_utf8_bytes() {
-        let document = record_json(&record());
+        let document = serde_json::json!(RecordJson {
+            record: &record(),
+            decoded_value: None
+        });
         assert_eq!(document["key"], Value::Null);
         assert_eq!(document["value_base64"], "dmH/bHVl");
         assert_eq!(document["headers"][1]["value"], "2");

@@ -1,6 +1,7 @@
 //! Splits input into lines of arbitrary bytes and bounded length, at `\n` or another delimiter.
 
 use bytes::{Bytes, BytesMut};
+use memchr::memmem::Finder;
 use std::io::{self, Read};
 
 /// The maximum length of an input line. It equals the largest batch that any topic accepts.
@@ -12,7 +13,7 @@ pub const LINE_BYTES_MAX: usize = raftline_proto::limits::BATCH_BYTES_MAX as usi
 pub struct Lines<R> {
     source: R,
     /// The bytes that end a line. Never empty.
-    delimiter: Bytes,
+    delimiter: Finder<'static>,
     buffer: BytesMut,
     /// The number of bytes at the start of the buffer that have already been searched for the delimiter.
     searched: usize,
@@ -31,7 +32,7 @@ impl<R: Read> Lines<R> {
         assert!(!delimiter.is_empty());
         Self {
             source,
-            delimiter,
+            delimiter: Finder::new(&delimiter).into_owned(),
             buffer: BytesMut::new(),
             searched: 0,
             ended: false,
@@ -40,7 +41,7 @@ impl<R: Read> Lines<R> {
     }
 
     pub(crate) fn splits_at_newlines(&self) -> bool {
-        self.delimiter == "\n"
+        self.delimiter.needle() == b"\n"
     }
 
     /// Returns true if any line so far has ended in the delimiter.
@@ -75,20 +76,19 @@ impl<R: Read> Iterator for Lines<R> {
     type Item = io::Result<Bytes>;
 
     fn next(&mut self) -> Option<io::Result<Bytes>> {
+        let delimiter_bytes = self.delimiter.needle().len();
         loop {
-            if let Some(found) =
-                memchr::memmem::find(&self.buffer[self.searched..], &self.delimiter)
-            {
+            if let Some(found) = self.delimiter.find(&self.buffer[self.searched..]) {
                 let mut line = self
                     .buffer
-                    .split_to(self.searched + found + self.delimiter.len());
+                    .split_to(self.searched + found + delimiter_bytes);
                 line.truncate(self.searched + found);
                 self.searched = 0;
                 self.found_delimiter = true;
                 return Some(Ok(line.freeze()));
             }
 
-            self.searched = self.buffer.len().saturating_sub(self.delimiter.len() - 1);
+            self.searched = self.buffer.len().saturating_sub(delimiter_bytes - 1);
             if self.ended {
                 self.searched = 0;
                 return (!self.buffer.is_empty()).then(|| Ok(self.buffer.split().freeze()));

@@ -117,4 +117,4 @@ impl InputArgs {
 }
 
 /// The number of lines read ahead of the producer.
-const LINES_AHEAD: usize = 1024;
+pub(super) const LINES_AHEAD: usize = 1024;

@@ -1,4 +1,4 @@
-//! Parses a line of JSON into a record. This is the inverse of [`crate::support::format::record_json`].
+//! Parses a line of JSON into a record. This is the inverse of [`crate::support::format::RecordJson`].
 
 use crate::support::input::ONE_OBJECT_PER_LINE;
 use crate::support::time;

@@ -9,6 +9,7 @@ use crate::support::time;
 use crate::topics::schema::codec::Codec;
 use bytes::Bytes;
 use clap::Args;
+use memchr::memmem::Finder;
 use raftline_client::Record;
 use raftline_proto::ids::PartitionIndex;
 use raftline_proto::time::Timestamp;
@@ -24,8 +25,8 @@ pub(super) struct RecordArgs {
     #[arg(long, short, value_name = "KEY")]
     key: Option<String>,
     /// Split each line into key and value at the first SEPARATOR. Accepts the same escapes as --delimiter.
-    #[arg(long, short = 'K', value_name = "SEPARATOR", value_parser = crate::support::format::parse_delimiter)]
-    key_separator: Option<Bytes>,
+    #[arg(long, short = 'K', value_name = "SEPARATOR", value_parser = parse_separator)]
+    key_separator: Option<Finder<'static>>,
     /// Read each line as a JSON object, as printed by `consume -o json` or `kcat -J`. The field `value` is required,
     /// and null means a tombstone. `key`, `headers` (a list or an object), `timestamp` and `partition` are optional. A
     /// key or value that is not a string is sent as JSON text.
@@ -63,13 +64,13 @@ impl RecordArgs {
             && self
                 .key_separator
                 .as_ref()
-                .is_some_and(|it| memchr::memmem::find(line, it).is_none())
+                .is_some_and(|it| it.find(line).is_none())
     }
 
     /// Returns a warning if `--key-separator` probably does not split a line as intended.
     pub(super) fn key_warning(&self, line: &[u8]) -> Option<&'static str> {
         let separator = self.key_separator.as_ref()?;
-        if memchr::memmem::find(line, separator).is_none() {
+        if separator.find(line).is_none() {
             let lacks_key = self.key.is_none() && !line.trim_ascii().is_empty();
             return lacks_key.then_some("has no key separator, and is sent without a key: check that -K names the input's separator");
         }
@@ -170,14 +171,19 @@ impl RecordArgs {
 
     fn split(&self, line: Bytes, record: Record) -> Record {
         if let Some(separator) = &self.key_separator
-            && let Some(found) = memchr::memmem::find(&line, separator)
+            && let Some(found) = separator.find(&line)
         {
             return record
                 .key(line.slice(..found))
-                .value(line.slice(found + separator.len()..));
+                .value(line.slice(found + separator.needle().len()..));
         }
         record.value(line)
     }
+}
+
+fn parse_separator(text: &str) -> Result<Finder<'static>, String> {
+    let separator = crate::support::format::parse_delimiter(text)?;
+    Ok(Finder::new(&separator).into_owned())
 }
 
 /// The smallest timestamp that is suspected to be in microseconds. Read as milliseconds it would be in the year 5138,
