@@ -152,9 +152,18 @@ pub async fn handshake(
         .map_or(address, |(host, _)| host)
         .trim_matches(['[', ']']);
     let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
-    let stream = Box::pin(TlsConnector::from(tls).connect(name, read_ahead(socket))).await;
-    Ok(Box::new(stream.map_err(without_prefix)?))
+    let connector = TlsConnector::from(tls);
+    let connecting = connector.connect_with(name, read_ahead(socket), |connection| {
+        connection.set_buffer_limit(Some(WRITE_BYTES_MAX));
+    });
+    Ok(Box::new(
+        Box::pin(connecting).await.map_err(without_prefix)?,
+    ))
 }
+
+/// The most bytes that an outgoing connection encrypts for one write. Accepted connections can be many, and keep
+/// rustls's limit of 64 KiB.
+const WRITE_BYTES_MAX: usize = 256 << 10;
 
 /// Removes the words "other error", which rustls puts before the explanations of [`TrustStore`].
 #[must_use]
