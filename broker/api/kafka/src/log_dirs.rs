@@ -11,7 +11,6 @@ use raftline_kafka::kafka_protocol::messages::describe_log_dirs_response::{
 use raftline_kafka::kafka_protocol::messages::{
     DescribeLogDirsRequest, DescribeLogDirsResponse, TopicName,
 };
-use raftline_proto::ids::GroupId;
 use raftline_proto::ordering::{CollectOrdered, Order};
 use raftline_shard::controller::broker_configs::is_cordoned;
 use raftline_shard::image::TopicImage;
@@ -24,21 +23,21 @@ pub(crate) async fn describe(
     _call: &Call,
     request: DescribeLogDirsRequest,
 ) -> DescribeLogDirsResponse {
-    let mut topics = Vec::new();
-    for (topic, indexes) in asked(listener, request) {
-        let mut partitions = Vec::new();
-        for index in indexes {
-            let at = usize::try_from(index).ok();
-            let Some(record) = at.and_then(|at| topic.partitions.get(at)) else {
-                continue;
-            };
-            if record.replicas.contains(&listener.broker.identity.node())
-                && let Some(partition) = describe_partition(listener, record.group, index).await
-            {
-                partitions.push(partition);
-            }
-        }
+    let asked = asked(listener, request);
+    let slots = &listener.broker.lists;
+    let items = asked.iter().flat_map(|(topic, indexes)| {
+        indexes.iter().map(move |index| {
+            slots.item(
+                (topic.id, index),
+                describe_partition(listener, topic, *index),
+            )
+        })
+    });
+    let mut results = slots.run(items).collect().await.into_iter();
 
+    let mut topics = Vec::new();
+    for (topic, indexes) in &asked {
+        let partitions: Vec<_> = results.by_ref().take(indexes.len()).flatten().collect();
         if !partitions.is_empty() {
             let name = TopicName(text(topic.name.as_str()));
             topics.push(
@@ -112,10 +111,16 @@ fn asked(
 /// Describes one replica's disk usage. Returns `None` if the replica is not running on this broker.
 async fn describe_partition(
     listener: &ListenerState,
-    group: GroupId,
+    topic: &TopicImage,
     index: i32,
 ) -> Option<DescribeLogDirsPartition> {
-    let (description, log_bytes) = listener.broker.replicas.describe_with_size(group).await?;
+    let broker = &listener.broker;
+    let record = topic.partitions.get(usize::try_from(index).ok()?)?;
+    if !record.replicas.contains(&broker.identity.node()) {
+        return None;
+    }
+
+    let (description, log_bytes) = broker.replicas.describe_with_size(record.group).await?;
     // As in Kafka, the lag is measured against the high watermark that the replica knows.
     let lag = description
         .high_watermark
