@@ -280,8 +280,9 @@ mod tests {
     #[test]
     fn only_codecs_without_tables_scan_a_large_batch_inline() {
         let client = RequestContext::anonymous(GRPC.into(), None);
-        let numbers = (0..100_000_u32).map(|number| number.wrapping_mul(2_654_435_761));
-        let value: Vec<u8> = numbers.flat_map(u32::to_le_bytes).collect();
+        let numbers = (0..40_000_u32).map(|number| number.wrapping_mul(2_654_435_761));
+        let lines: Vec<_> = numbers.map(|number| format!("request {number}")).collect();
+        let value = lines.join("\n").into_bytes();
 
         for (codec, is_inline) in [
             (Codec::Lz4, true),
@@ -292,7 +293,10 @@ mod tests {
             let mut builder = Builder::new(codec);
             builder.push(Timestamp(0), None, Some(&value), &[]).unwrap();
 
-            let scanned = ScanBudget::new(&client).scan_inline(&builder.build(), &AcceptAll);
+            let batch = builder.build();
+            assert!(batch::is_compressed(&batch), "{codec}");
+
+            let scanned = ScanBudget::new(&client).scan_inline(&batch, &AcceptAll);
             assert_eq!(scanned.is_some(), is_inline, "{codec}");
         }
     }
