@@ -30,7 +30,7 @@ pub fn append_time_stamped(batch: Bytes, at: Timestamp) -> Bytes {
     batch[ATTRIBUTES_AT..ATTRIBUTES_AT + 2].copy_from_slice(&attributes.to_be_bytes());
     batch[MAX_TIMESTAMP_AT..MAX_TIMESTAMP_AT + 8].copy_from_slice(&at.0.to_be_bytes());
 
-    let crc = crc32c::crc32c(&batch[CRC_FROM..]);
+    let crc = crc_fast::crc32_iscsi(&batch[CRC_FROM..]);
     batch[CRC_AT..CRC_FROM].copy_from_slice(&crc.to_be_bytes());
     batch.freeze()
 }

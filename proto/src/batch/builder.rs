@@ -192,7 +192,7 @@ impl Builder {
         };
 
         batch[..HEADER_BYTES].copy_from_slice(&header.encode());
-        header.crc = crc32c::crc32c(&batch[CRC_FROM..]);
+        header.crc = crc_fast::crc32_iscsi(&batch[CRC_FROM..]);
         batch[..HEADER_BYTES].copy_from_slice(&header.encode());
         batch.into()
     }

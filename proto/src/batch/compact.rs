@@ -122,7 +122,7 @@ pub fn placeholder(header: &BatchHeader) -> Bytes {
 /// Writes the header, with a new checksum, into the space before the records in `batch`.
 pub(super) fn with_checksum(mut header: BatchHeader, mut batch: Vec<u8>) -> Bytes {
     batch[..HEADER_BYTES].copy_from_slice(&header.encode());
-    header.crc = crc32c::crc32c(&batch[CRC_FROM..]);
+    header.crc = crc_fast::crc32_iscsi(&batch[CRC_FROM..]);
     batch[..HEADER_BYTES].copy_from_slice(&header.encode());
     batch.into()
 }

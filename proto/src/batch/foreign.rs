@@ -166,7 +166,7 @@ fn checked_header(batch: &[u8]) -> Result<BatchHeader, ForeignError> {
         return Err(truncated(header.batch_bytes.into()).into());
     }
 
-    let computed = crc32c::crc32c(&batch[CRC_FROM..]);
+    let computed = crc_fast::crc32_iscsi(&batch[CRC_FROM..]);
     if computed != header.crc {
         return Err(BatchError::Crc {
             stored: header.crc,

@@ -105,7 +105,7 @@ pub fn check_crc(bytes: &[u8]) -> Result<BatchHeader, BatchError> {
         });
     }
 
-    let computed = crc32c::crc32c(&bytes[CRC_FROM..]);
+    let computed = crc_fast::crc32_iscsi(&bytes[CRC_FROM..]);
     if header.crc != computed {
         return Err(BatchError::Crc {
             stored: header.crc,
