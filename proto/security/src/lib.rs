@@ -17,6 +17,8 @@ pub mod files;
 pub mod mapping;
 mod read_buffer;
 pub mod resolver;
+#[cfg(all(feature = "ring", target_arch = "x86_64"))]
+mod ring_ciphers;
 pub mod sasl;
 pub mod scram;
 pub mod text;

@@ -31,6 +31,11 @@ impl<S: AsyncRead + AsyncWrite + Send + Sync + Unpin> Duplex for S {}
 #[must_use]
 pub fn provider() -> Arc<CryptoProvider> {
     let mut provider = rustls::crypto::aws_lc_rs::default_provider();
+    #[cfg(all(feature = "ring", target_arch = "x86_64"))]
+    if crate::ring_ciphers::are_faster() {
+        crate::ring_ciphers::install(&mut provider);
+    }
+
     // Prefer AES-128, which is as strong as the key exchange and needs ten rounds instead of fourteen.
     provider
         .cipher_suites
@@ -161,9 +166,12 @@ pub async fn handshake(
     ))
 }
 
-/// The most bytes that an outgoing connection encrypts for one write. Accepted connections can be many, and keep
-/// rustls's limit of 64 KiB.
-const WRITE_BYTES_MAX: usize = 256 << 10;
+/// The most bytes that an accepted connection encrypts for one write. With the TLS records' overhead, they fit one
+/// packet of the kernel, which has at most 64 KiB. rustls's default would add a tiny second packet to every write.
+pub const ACCEPTED_WRITE_BYTES_MAX: usize = 63 << 10;
+
+/// The most bytes that an outgoing connection encrypts for one write. There are far fewer of those connections.
+const WRITE_BYTES_MAX: usize = 4 * ACCEPTED_WRITE_BYTES_MAX;
 
 /// Removes the words "other error", which rustls puts before the explanations of [`TrustStore`].
 #[must_use]

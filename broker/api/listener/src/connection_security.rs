@@ -12,7 +12,7 @@ use raftline_config::security::{
 use raftline_peer::{FIRST_BYTE, PeerProof};
 use raftline_security::certificate::Holder;
 use raftline_security::rustls::server::Acceptor;
-use raftline_security::tls::{Duplex, read_ahead, without_prefix};
+use raftline_security::tls::{ACCEPTED_WRITE_BYTES_MAX, Duplex, read_ahead, without_prefix};
 use raftline_security::tokio_rustls::LazyConfigAcceptor;
 use raftline_services::admission::clients::ClientListing;
 use raftline_services::admission::connections::{ConnectionPermit, CountFrom};
@@ -294,7 +294,10 @@ impl<'a> ConnectionSetup<'a> {
                 )
             }
         };
-        let stream = begun.into_stream(config).await.map_err(without_prefix)?;
+        let accepting = begun.into_stream_with(config, |connection| {
+            connection.set_buffer_limit(Some(ACCEPTED_WRITE_BYTES_MAX));
+        });
+        let stream = accepting.await.map_err(without_prefix)?;
 
         self.identity.has_tls = true;
         if let Some([shown, ..]) = stream.get_ref().1.peer_certificates() {
