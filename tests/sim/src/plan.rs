@@ -439,7 +439,7 @@ impl Plan {
                 election_min: millis(40),
                 election_max: millis(140),
                 resend: millis(15),
-                busy_batches_per_second: [0, 20, 500][usize::try_from(seed % 3).unwrap_or(0)],
+                busy_batches_per_second: [0, 20, 200][usize::try_from(seed % 3).unwrap_or(0)],
                 commit_hint_interval: millis(150),
                 retention_interval: Duration::from_secs(2),
                 drain_limit: millis(500),

@@ -103,4 +103,4 @@ pub const SYNC_LOG_INTERVAL_MS: i64 = 60_000;
 pub const RESTORE_BUFFERED_BATCHES_MAX: usize = 32;
 
 /// The most entry bytes in a message that may wait for another. A larger one costs about as much alone as in company.
-pub const UNHURRIED_BYTES_MAX: u64 = 8 << 10;
+pub const UNHURRIED_BYTES_MAX: u64 = 32 << 10;

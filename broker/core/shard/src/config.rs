@@ -159,7 +159,7 @@ impl Default for Timings {
             election_min: Duration::from_millis(300),
             election_max: Duration::from_millis(900),
             resend: Duration::from_millis(200),
-            busy_batches_per_second: 500,
+            busy_batches_per_second: 200,
             retention_interval: Duration::from_secs(30),
             commit_hint_interval: Duration::from_secs(1),
             drain_limit: Duration::from_secs(3),
