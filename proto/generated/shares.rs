@@ -45,7 +45,7 @@ pub mod request {
         #[prost(message, tag = "5")]
         Write(super::Write),
         #[prost(message, tag = "6")]
-        Describe(super::Empty),
+        Describe(super::Describe),
         /// Lists all groups of this coordinator. `group` is ignored.
         #[prost(message, tag = "7")]
         List(super::Empty),
@@ -97,6 +97,12 @@ pub mod reply {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Empty {}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Describe {
+    /// Whether the description may leave out the progress in each partition.
+    #[prost(bool, tag = "1")]
+    pub members_only: bool,
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Failure {
     #[prost(enumeration = "Code", tag = "1")]

@@ -19,6 +19,8 @@ use raftline_proto::ids::NodeId;
 use refusal_limit::RefusalLimit;
 use serde::Serialize;
 use serde_json::{Value, json};
+use std::fmt;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use tokio::sync::{Mutex, mpsc, oneshot};
@@ -52,6 +54,27 @@ pub struct AuditedChange {
     /// The affected resource, as `TYPE:NAME`.
     pub(crate) resource: String,
     pub(crate) details: Value,
+}
+
+/// The JSON of an event.
+#[derive(Serialize)]
+struct AuditEvent<'a> {
+    action: &'a str,
+    address: Option<SocketAddr>,
+    api: &'a str,
+    client_id: fmt::Arguments<'a>,
+    details: &'a Value,
+    id: fmt::Arguments<'a>,
+    listener: &'a str,
+    node: u32,
+    outcome: Outcome,
+    principal: &'a str,
+    resource: fmt::Arguments<'a>,
+    time_ms: i64,
+}
+
+fn json_text(value: &impl Serialize) -> String {
+    serde_json::to_string(value).expect("an event has only text keys")
 }
 
 /// The result of a request, as its audit event records it.
@@ -284,27 +307,25 @@ impl AuditLog {
         }: AuditedChange,
         outcome: Outcome,
     ) -> String {
-        let written = details.to_string();
+        let written = json_text(&details);
         if written.len() > AUDIT_DETAILS_BYTES_MAX {
             details = json!({ "truncated": written[..written.floor_char_boundary(AUDIT_DETAILS_BYTES_MAX)] });
         }
 
-        let event = json!({
-            "id": format!("{:032x}", rand::random::<u128>()),
-            "time_ms": self.clock.now().wall.0,
-            "node": self.node.0,
-            "principal": *request.principal,
-            "address": request.address,
-            "listener": *request.listener,
-            "client_id": format!("{:.255}", request.client_id),
-            "api": request.api,
-            "action": action,
-            "resource": format!("{resource:.1100}"),
-            "details": details,
-            "outcome": outcome,
-        });
-
-        event.to_string()
+        json_text(&AuditEvent {
+            action,
+            address: request.address,
+            api: request.api,
+            client_id: format_args!("{:.255}", request.client_id),
+            details: &details,
+            id: format_args!("{:032x}", rand::random::<u128>()),
+            listener: &request.listener,
+            node: self.node.0,
+            outcome,
+            principal: &request.principal,
+            resource: format_args!("{resource:.1100}"),
+            time_ms: self.clock.now().wall.0,
+        })
     }
 
     fn enqueue(&self, json: String, outcome: Outcome) -> Option<oneshot::Receiver<()>> {

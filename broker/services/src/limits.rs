@@ -285,7 +285,7 @@ pub(crate) const FETCH_LISTS_BYTES: usize = 256 << 20;
 pub(crate) const LISTS_BYTES_MAX: usize = 192 << 20;
 
 /// The most descriptions or listings that one kind of coordinator builds at a time. Their size is known only afterwards.
-pub(crate) const DESCRIPTIONS_AT_ONCE: usize = 8;
+pub const DESCRIPTIONS_AT_ONCE: usize = 8;
 
 /// A fetch of more committed offsets than this counts against [`DESCRIPTIONS_AT_ONCE`].
 pub(crate) const SMALL_OFFSET_FETCH_MAX: usize = 64;

@@ -31,6 +31,7 @@ pub struct ListResults<'a, R> {
     running: FuturesOrdered<BoxFuture<'a, Finished<'a, R>>>,
     /// The subjects of the running items.
     subjects: HashSet<u64>,
+    running_max: usize,
 }
 
 /// An item's result, which holds its slot until the caller takes it.
@@ -74,6 +75,7 @@ impl ListSlots {
             waiting: items.peekable(),
             running: FuturesOrdered::new(),
             subjects: HashSet::new(),
+            running_max: LIST_ITEMS_AT_ONCE,
         }
     }
 }
@@ -93,6 +95,13 @@ impl<'a, R: Send + 'a> ListItem<'a, R> {
 }
 
 impl<'a, R: Send + 'a> ListResults<'a, R> {
+    /// Lowers the number of items that are in progress together.
+    #[must_use]
+    pub const fn at_most(mut self, count: usize) -> Self {
+        self.running_max = count;
+        self
+    }
+
     /// Returns the next result, in the order of the items.
     pub async fn next(&mut self) -> Option<R> {
         self.start_items();
@@ -112,7 +121,7 @@ impl<'a, R: Send + 'a> ListResults<'a, R> {
     }
 
     fn start_items(&mut self) {
-        while self.running.len() < LIST_ITEMS_AT_ONCE {
+        while self.running.len() < self.running_max {
             let slot = if self.running.is_empty() {
                 None
             } else if let Ok(slot) = self.slots.free.try_acquire() {
@@ -167,6 +176,16 @@ mod tests {
 
         assert_eq!(list.next().now_or_never(), None);
         assert_eq!(started.load(Ordering::Relaxed), 3);
+    }
+
+    #[test]
+    fn a_list_keeps_to_its_own_limit() {
+        let slots = ListSlots::default();
+        let started = AtomicUsize::new(0);
+        let mut list = slots.run(endless(&slots, &started, 0..100)).at_most(8);
+
+        assert_eq!(list.next().now_or_never(), None);
+        assert_eq!(started.load(Ordering::Relaxed), 8);
     }
 
     #[test]

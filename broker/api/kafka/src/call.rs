@@ -12,6 +12,7 @@ use raftline_proto::time::Monotonic;
 use raftline_services::admission::Admission;
 use raftline_services::admission::response_memory::Evicted;
 use raftline_services::admission::trace::Trace;
+use raftline_services::limits::DESCRIPTIONS_AT_ONCE;
 use raftline_services::lists::{ListItem, ListSlots};
 use raftline_services::partitions::Permits;
 use raftline_services::request::RequestContext;
@@ -63,6 +64,17 @@ impl Call {
     ) -> BoxFuture<'a, Vec<T>> {
         let items = items.map(|item| item.then(|result| self.metered(result)));
         Box::pin(slots.run(items).collect())
+    }
+
+    /// Works like [`Call::push_all`] for descriptions, of which a broker builds only a few at a time. More items would
+    /// only queue ahead of other requests.
+    pub(crate) fn push_descriptions<'a, T: Encodable + Send + 'a>(
+        &'a self,
+        slots: &'a ListSlots,
+        items: impl Iterator<Item = ListItem<'a, T>> + Send + 'a,
+    ) -> BoxFuture<'a, Vec<T>> {
+        let items = items.map(|item| item.then(|result| self.metered(result)));
+        Box::pin(slots.run(items).at_most(DESCRIPTIONS_AT_ONCE).collect())
     }
 
     /// Reserves a response's memory, counts its errors and sets its throttle time.

@@ -277,7 +277,6 @@ pub(crate) async fn fetch(
 
     let version = call.version();
     if version >= GROUPS_FROM {
-        let mut groups = Vec::with_capacity(request.groups.len());
         let key = |group: &OffsetFetchRequestGroup| {
             let topics = group.topics.iter().flatten();
             let topics: Vec<_> = topics
@@ -292,15 +291,19 @@ pub(crate) async fn fetch(
             (group.group_id.clone(), group.topics.is_some(), topics)
         };
 
-        for group in distinct(request.groups, key) {
-            let result = if version >= OFFSET_IDS_FROM {
-                fetch_by_ids(listener, call, reader, group, request.require_stable).await
-            } else {
-                fetch_by_names(listener, call, reader, group, request.require_stable).await
-            };
-            call.push(&mut groups, result).await;
-        }
+        let slots = &listener.broker.lists;
+        let require_stable = request.require_stable;
+        let items = distinct(request.groups, key).into_iter().map(|group| {
+            slots.item(group.group_id.clone(), async move {
+                if version >= OFFSET_IDS_FROM {
+                    fetch_by_ids(listener, call, reader, group, require_stable).await
+                } else {
+                    fetch_by_names(listener, call, reader, group, require_stable).await
+                }
+            })
+        });
 
+        let groups = call.push_descriptions(slots, items).await;
         return OffsetFetchResponse::default().with_groups(groups);
     }
 
@@ -320,26 +323,29 @@ pub(crate) async fn fetch(
 
     let response = OffsetFetchResponse::default();
     match fetch_group_offsets(listener, call, reader, asked).await {
-        Ok(offsets) => response.with_topics(by_topic(offsets, |name, partitions| {
-            let partitions = partitions.into_iter().map(|(found, code)| {
-                let epoch = if version >= EPOCHS_FROM {
-                    found.leader_epoch
-                } else {
-                    -1
-                };
+        Ok(offsets) => {
+            let topics = offsets.into_iter().map(|(name, partitions)| {
+                let partitions = partitions.into_iter().map(|(found, code)| {
+                    let epoch = if version >= EPOCHS_FROM {
+                        found.leader_epoch
+                    } else {
+                        -1
+                    };
 
-                OffsetFetchResponsePartition::default()
-                    .with_partition_index(found.topic_partition.partition)
-                    .with_error_code(code)
-                    .with_committed_offset(found.offset)
-                    .with_committed_leader_epoch(epoch)
-                    .with_metadata(Some(text(found.metadata)))
+                    OffsetFetchResponsePartition::default()
+                        .with_partition_index(found.topic_partition.partition)
+                        .with_error_code(code)
+                        .with_committed_offset(found.offset)
+                        .with_committed_leader_epoch(epoch)
+                        .with_metadata(Some(text(found.metadata)))
+                });
+
+                OffsetFetchResponseTopic::default()
+                    .with_name(name)
+                    .with_partitions(partitions.collect())
             });
-
-            OffsetFetchResponseTopic::default()
-                .with_name(name)
-                .with_partitions(partitions.collect())
-        })),
+            response.with_topics(topics.collect())
+        }
         Err(error) if version >= ERROR_FROM => response.with_error_code(error),
         // Version 1 has no top-level error code, so each partition carries the error.
         Err(error) => {
@@ -387,19 +393,22 @@ async fn fetch_by_names(
 
     let response = OffsetFetchResponseGroup::default().with_group_id(group.group_id);
     match fetch_group_offsets(listener, call, reader, asked).await {
-        Ok(offsets) => response.with_topics(by_topic(offsets, |name, partitions| {
-            let partitions = partitions.into_iter().map(|(found, code)| {
-                OffsetFetchResponsePartitions::default()
-                    .with_partition_index(found.topic_partition.partition)
-                    .with_error_code(code)
-                    .with_committed_offset(found.offset)
-                    .with_committed_leader_epoch(found.leader_epoch)
-                    .with_metadata(Some(text(found.metadata)))
+        Ok(offsets) => {
+            let topics = offsets.into_iter().map(|(name, partitions)| {
+                let partitions = partitions.into_iter().map(|(found, code)| {
+                    OffsetFetchResponsePartitions::default()
+                        .with_partition_index(found.topic_partition.partition)
+                        .with_error_code(code)
+                        .with_committed_offset(found.offset)
+                        .with_committed_leader_epoch(found.leader_epoch)
+                        .with_metadata(Some(text(found.metadata)))
+                });
+                OffsetFetchResponseTopics::default()
+                    .with_name(name)
+                    .with_partitions(partitions.collect())
             });
-            OffsetFetchResponseTopics::default()
-                .with_name(name)
-                .with_partitions(partitions.collect())
-        })),
+            response.with_topics(topics.collect())
+        }
         Err(error) => response.with_error_code(error),
     }
 }
@@ -474,72 +483,64 @@ async fn fetch_group_offsets(
     call: &Call,
     reader: &GroupReader<'_>,
     asked: OffsetFetch,
-) -> Result<Vec<(FetchedOffset, i16)>, i16> {
+) -> Result<Vec<TopicOffsets>, i16> {
     listener.require_group(call, Operation::Describe, &asked.group)?;
     let is_of_all = asked.partitions.is_none();
-    let judge = |found: FetchedOffset| {
-        let topic = &found.topic_partition.topic;
+
+    let deadline = call.arrived + crate::limits::OFFSET_FETCH_FORWARD_WAIT;
+    let router = &listener.broker.group_router;
+    let offsets = match router.fetch_offsets_anywhere(reader, asked, deadline).await {
+        Ok(GroupResponse::Offsets(offsets)) => offsets,
+        Ok(other) => return Err(unexpected(&other)),
+        Err(error) => return Err(error.code()),
+    };
+
+    let admission = &listener.broker.admission;
+    let mut topics = by_topic(offsets);
+    if is_of_all {
+        topics.retain(|(topic, _)| admission.may_see_topic(&call.context, topic));
+        return Ok(topics);
+    }
+
+    for (topic, partitions) in &mut topics {
+        if listener
+            .require_topic(call, Operation::Describe, topic)
+            .is_ok()
+        {
+            continue;
+        }
+
+        for (found, code) in partitions {
+            found.offset = -1;
+            found.leader_epoch = -1;
+            found.metadata.clear();
+            *code = DENIED;
+        }
+    }
+    Ok(topics)
+}
+
+/// A topic, and the offset and error code of each of its partitions.
+type TopicOffsets = (TopicName, Vec<(FetchedOffset, i16)>);
+
+/// Groups consecutive partitions of the same topic.
+fn by_topic(offsets: Vec<FetchedOffset>) -> Vec<TopicOffsets> {
+    let mut topics: Vec<TopicOffsets> = Vec::new();
+    for found in offsets {
         let code = if found.is_unstable {
             ErrorCode::UnstableOffsetCommit.code()
         } else {
             OK
         };
-        if is_of_all {
-            return listener
-                .broker
-                .admission
-                .may_see_topic(&call.context, topic)
-                .then_some((found, code));
-        }
 
-        Some(
-            match listener.require_topic(call, Operation::Describe, topic) {
-                Ok(()) => (found, code),
-                Err(_) => (
-                    FetchedOffset {
-                        offset: -1,
-                        leader_epoch: -1,
-                        metadata: String::new(),
-                        ..found
-                    },
-                    DENIED,
-                ),
-            },
-        )
-    };
-
-    let deadline = call.arrived + crate::limits::OFFSET_FETCH_FORWARD_WAIT;
-    match listener
-        .broker
-        .group_router
-        .fetch_offsets_anywhere(reader, asked, deadline)
-        .await
-    {
-        Ok(GroupResponse::Offsets(offsets)) => Ok(offsets.into_iter().filter_map(judge).collect()),
-        Ok(other) => Err(unexpected(&other)),
-        Err(error) => Err(error.code()),
-    }
-}
-
-/// Groups consecutive partitions of the same topic.
-fn by_topic<T>(
-    offsets: Vec<(FetchedOffset, i16)>,
-    make: impl Fn(TopicName, Vec<(FetchedOffset, i16)>) -> T,
-) -> Vec<T> {
-    let mut topics: Vec<(String, Vec<(FetchedOffset, i16)>)> = Vec::new();
-    for offset in offsets {
+        let name = &found.topic_partition.topic;
         match topics.last_mut() {
-            Some((topic, partitions)) if *topic == offset.0.topic_partition.topic => {
-                partitions.push(offset)
-            }
-            _ => topics.push((offset.0.topic_partition.topic.clone(), vec![offset])),
+            Some((topic, partitions)) if topic.as_str() == name => partitions.push((found, code)),
+            _ => topics.push((TopicName(text(name.as_str())), vec![(found, code)])),
         }
     }
 
     topics
-        .into_iter()
-        .map(|(topic, partitions)| make(TopicName(text(topic)), partitions))
-        .collect()
 }
 
 const DENIED: i16 = ErrorCode::TopicAuthorizationFailed.code();

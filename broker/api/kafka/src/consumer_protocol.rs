@@ -14,11 +14,13 @@ use raftline_coordinators::consumer_groups::types::{
 use raftline_kafka::error::ErrorCode;
 use raftline_kafka::kafka_protocol::messages::{
     ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, ConsumerGroupHeartbeatRequest,
-    ConsumerGroupHeartbeatResponse, TopicName, consumer_group_describe_response as described,
-    consumer_group_heartbeat_request as asked, consumer_group_heartbeat_response as told,
+    ConsumerGroupHeartbeatResponse, GroupId, TopicName,
+    consumer_group_describe_response as described, consumer_group_heartbeat_request as asked,
+    consumer_group_heartbeat_response as told,
 };
 use raftline_proto::access::{Operation, Resource};
 use raftline_proto::ids::TopicId;
+use raftline_services::groups::GroupReader;
 
 /// Handles ConsumerGroupHeartbeat. Responds once any resulting change to the group is committed.
 pub(crate) async fn heartbeat(
@@ -158,51 +160,59 @@ pub(crate) async fn describe(
     request: ConsumerGroupDescribeRequest,
 ) -> ConsumerGroupDescribeResponse {
     let names = request.group_ids.iter().map(|group| group.as_str());
-    let reader = listener.groups.reader(names).await;
+    let reader = &listener.groups.reader(names).await;
 
-    let mut groups = Vec::with_capacity(request.group_ids.len());
-    for group in distinct(request.group_ids, Clone::clone) {
-        let asked = GroupRequest::ConsumerDescribe {
-            group: group.to_string(),
-        };
-        let mut response = described::DescribedGroup::default().with_group_id(group.clone());
-        if let Err(code) = listener.require_group(call, Operation::Describe, &group) {
-            call.push(&mut groups, response.with_error_code(code)).await;
-            continue;
-        }
+    let slots = &listener.broker.lists;
+    let with_operations = request.include_authorized_operations;
+    let items = distinct(request.group_ids, Clone::clone)
+        .into_iter()
+        .map(|group| {
+            slots.item(
+                group.clone(),
+                describe_one(listener, call, reader, group, with_operations),
+            )
+        });
 
-        if request.include_authorized_operations {
-            response.authorized_operations = listener
-                .broker
-                .admission
-                .allowed_operations(&call.context, Resource::group(&group));
-        }
+    ConsumerGroupDescribeResponse::default().with_groups(call.push_descriptions(slots, items).await)
+}
 
-        let result = match reader.ask(asked).await {
-            Ok(GroupResponse::ConsumerDescribed(mut found)) => {
-                let is_shown = |topic: &String| {
-                    listener
-                        .broker
-                        .admission
-                        .may_see_topic(&call.context, topic)
-                };
-
-                for member in &mut found.members {
-                    member.subscribed_topics.retain(is_shown);
-                    member.assignment.retain(|topic, _| is_shown(topic));
-                    member.target.retain(|topic, _| is_shown(topic));
-                }
-                described_group(listener, call.version(), response, found)
-            }
-            Ok(other) => response.with_error_code(unexpected(&other)),
-            Err(error) => response
-                .with_error_code(error.code())
-                .with_error_message(Some(text(error.message()))),
-        };
-        call.push(&mut groups, result).await;
+async fn describe_one(
+    listener: &ListenerState,
+    call: &Call,
+    reader: &GroupReader<'_>,
+    group: GroupId,
+    with_operations: bool,
+) -> described::DescribedGroup {
+    let admission = &listener.broker.admission;
+    let mut response = described::DescribedGroup::default().with_group_id(group.clone());
+    if let Err(code) = listener.require_group(call, Operation::Describe, &group) {
+        return response.with_error_code(code);
     }
 
-    ConsumerGroupDescribeResponse::default().with_groups(groups)
+    if with_operations {
+        response.authorized_operations =
+            admission.allowed_operations(&call.context, Resource::group(&group));
+    }
+
+    let asked = GroupRequest::ConsumerDescribe {
+        group: group.to_string(),
+    };
+    match reader.ask(asked).await {
+        Ok(GroupResponse::ConsumerDescribed(mut found)) => {
+            let is_shown = |topic: &String| admission.may_see_topic(&call.context, topic);
+            for member in &mut found.members {
+                member.subscribed_topics.retain(is_shown);
+                member.assignment.retain(|topic, _| is_shown(topic));
+                member.target.retain(|topic, _| is_shown(topic));
+            }
+
+            described_group(listener, call.version(), response, found)
+        }
+        Ok(other) => response.with_error_code(unexpected(&other)),
+        Err(error) => response
+            .with_error_code(error.code())
+            .with_error_message(Some(text(error.message()))),
+    }
 }
 
 fn described_group(

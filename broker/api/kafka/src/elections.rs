@@ -4,6 +4,7 @@ use super::call::Call;
 use super::errors::{KafkaError, OK};
 use super::listener::{ListenerState, text};
 use super::metadata;
+use futures_util::{StreamExt as _, stream};
 use raftline_kafka::error::ErrorCode;
 use raftline_kafka::kafka_protocol::messages::elect_leaders_response::{
     PartitionResult, ReplicaElectionResult,
@@ -16,8 +17,6 @@ use raftline_proto::ordering::Order;
 use raftline_services::leadership::TransferFailure;
 use raftline_shard::controller::broker_configs::preferred_leader;
 use std::collections::BTreeMap;
-use std::sync::Arc;
-use tokio::task::JoinSet;
 
 /// The election type that chooses the preferred replica.
 const PREFERRED: i8 = 0;
@@ -31,8 +30,8 @@ const AT_ONCE: usize = 32;
 /// Handles ElectLeaders, and responds once the new leaders have taken over. A request for all partitions omits those
 /// that needed no election.
 pub(crate) async fn elect(
-    listener: &Arc<ListenerState>,
-    call: &Call,
+    listener: &ListenerState,
+    _: &Call,
     request: ElectLeadersRequest,
 ) -> ElectLeadersResponse {
     if !matches!(request.election_type, PREFERRED | UNCLEAN) {
@@ -56,37 +55,26 @@ pub(crate) async fn elect(
         None => all(listener),
     };
 
+    let mut elections = stream::iter(asked)
+        .map(|(topic, index)| async move {
+            let elected = elect_one(listener, &topic, index, is_unclean).await;
+            (topic, index, elected)
+        })
+        .buffer_unordered(AT_ONCE);
+
     let mut results: BTreeMap<TopicName, Vec<PartitionResult>> = BTreeMap::new();
-    let mut note = |(topic, index, elected): (TopicName, i32, Result<(), KafkaError>)| {
+    while let Some((topic, index, elected)) = elections.next().await {
+        tokio::task::coop::consume_budget().await;
+
         let result = PartitionResult::default().with_partition_id(index);
         let result = match elected {
             Ok(()) => result.with_error_code(OK).with_error_message(None),
-            Err((ErrorCode::ElectionNotNeeded, _)) if wants_all => return,
+            Err((ErrorCode::ElectionNotNeeded, _)) if wants_all => continue,
             Err((error, why)) => result
                 .with_error_code(error.code())
                 .with_error_message(Some(text(why))),
         };
         results.entry(topic).or_default().push(result);
-    };
-
-    let mut under_way = JoinSet::new();
-    for (topic, index) in asked {
-        if under_way.len() >= AT_ONCE
-            && let Some(Ok(done)) = under_way.join_next().await
-        {
-            note(done);
-        }
-
-        let admission = &listener.broker.admission;
-        let listener = Arc::clone(listener);
-        under_way.spawn(admission.on_behalf(&call.context, async move {
-            let elected = elect_one(&listener, &topic, index, is_unclean).await;
-            (topic, index, elected)
-        }));
-    }
-
-    while let Some(done) = under_way.join_next().await {
-        done.into_iter().for_each(&mut note);
     }
 
     let results = results.into_iter().map(|(topic, mut partitions)| {

@@ -32,6 +32,7 @@ use raftline_kafka::kafka_protocol::protocol::StrBytes;
 use raftline_kafka::leader::NodeEndpoint;
 use raftline_proto::access::{Operation, Resource};
 use raftline_services::audit::{self, changes};
+use raftline_services::groups::GroupReader;
 use raftline_services::limits::GROUP_FILTERS_MAX;
 use raftline_shard::controller::internal_topics;
 
@@ -321,51 +322,62 @@ pub(crate) async fn describe(
     call: &Call,
     request: DescribeGroupsRequest,
 ) -> DescribeGroupsResponse {
-    let version = call.version();
     let names = request.groups.iter().map(|group| group.as_str());
-    let reader = listener.groups.reader(names).await;
+    let reader = &listener.groups.reader(names).await;
 
-    let mut groups = Vec::with_capacity(request.groups.len());
-    for group in distinct(request.groups, Clone::clone) {
-        let asked = GroupRequest::Describe {
-            group: group.to_string(),
-        };
-        let mut described = DescribedGroup::default().with_group_id(group.clone());
-        if let Err(code) = listener.require_group(call, Operation::Describe, &group) {
-            call.push(&mut groups, described.with_error_code(code))
-                .await;
-            continue;
-        }
+    let slots = &listener.broker.lists;
+    let with_operations = request.include_authorized_operations;
+    let items = distinct(request.groups, Clone::clone)
+        .into_iter()
+        .map(|group| {
+            slots.item(
+                group.clone(),
+                describe_one(listener, call, reader, group, with_operations),
+            )
+        });
 
-        if request.include_authorized_operations {
-            described.authorized_operations = listener
-                .broker
-                .admission
-                .allowed_operations(&call.context, Resource::group(&group));
-        }
+    DescribeGroupsResponse::default().with_groups(call.push_descriptions(slots, items).await)
+}
 
-        let result = match reader.ask(asked).await {
-            Ok(GroupResponse::Described(found)) => described_group(described, found),
-            Ok(other) => described.with_error_code(unexpected(&other)),
-            // Before version 6, a group that does not exist is reported as `Dead`, without an error.
-            Err(GroupError::GroupIdNotFound) if version < 6 => {
-                described.with_group_state(text("Dead"))
-            }
-            Err(error) => {
-                let described = described
-                    .with_error_code(error.code())
-                    .with_group_state(text("Dead"));
-                if version >= 6 {
-                    described.with_error_message(Some(text(error.message())))
-                } else {
-                    described
-                }
-            }
-        };
-        call.push(&mut groups, result).await;
+async fn describe_one(
+    listener: &ListenerState,
+    call: &Call,
+    reader: &GroupReader<'_>,
+    group: GroupId,
+    with_operations: bool,
+) -> DescribedGroup {
+    let version = call.version();
+    let mut described = DescribedGroup::default().with_group_id(group.clone());
+    if let Err(code) = listener.require_group(call, Operation::Describe, &group) {
+        return described.with_error_code(code);
     }
 
-    DescribeGroupsResponse::default().with_groups(groups)
+    if with_operations {
+        described.authorized_operations = listener
+            .broker
+            .admission
+            .allowed_operations(&call.context, Resource::group(&group));
+    }
+
+    let asked = GroupRequest::Describe {
+        group: group.to_string(),
+    };
+    match reader.ask(asked).await {
+        Ok(GroupResponse::Described(found)) => described_group(described, found),
+        Ok(other) => described.with_error_code(unexpected(&other)),
+        // Before version 6, a group that does not exist is reported as `Dead`, without an error.
+        Err(GroupError::GroupIdNotFound) if version < 6 => described.with_group_state(text("Dead")),
+        Err(error) => {
+            let described = described
+                .with_error_code(error.code())
+                .with_group_state(text("Dead"));
+            if version >= 6 {
+                described.with_error_message(Some(text(error.message())))
+            } else {
+                described
+            }
+        }
+    }
 }
 
 fn described_group(described: DescribedGroup, found: ClassicDescription) -> DescribedGroup {

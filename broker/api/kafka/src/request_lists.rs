@@ -64,8 +64,10 @@ pub(crate) fn measure(request: &Request, body: &Body) -> ListSize {
 
 /// Keeps the first of the items that have the same key, so that a repeated name does not repeat stored data.
 pub(crate) fn distinct<T, K: Eq + Hash>(mut items: Vec<T>, key: impl Fn(&T) -> K) -> Vec<T> {
-    let mut seen = HashSet::new();
-    items.retain(|item| seen.insert(key(item)));
+    if items.len() > 1 {
+        let mut seen = HashSet::new();
+        items.retain(|item| seen.insert(key(item)));
+    }
     items
 }
 

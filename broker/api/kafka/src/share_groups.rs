@@ -25,7 +25,7 @@ use raftline_kafka::shares::offsets::{
 use raftline_proto::access::{Operation, Resource};
 use raftline_proto::ids::Offset;
 use raftline_proto::shares::description::DescribedMember;
-use raftline_proto::shares::{Code, Failure, Heartbeat, Partition, Spread, Subscription};
+use raftline_proto::shares::{Code, Describe, Failure, Heartbeat, Partition, Spread, Subscription};
 use raftline_services::shares::{GroupSizes, PartitionStatus};
 use raftline_shard::image::TopicImage;
 use std::sync::Arc;
@@ -150,7 +150,13 @@ async fn describe_one(
             .allowed_operations(&call.context, Resource::group(&group));
     }
 
-    match listener.broker.shares.describe_sized(&group, sizes).await {
+    let wanted = Describe { members_only: true };
+    match listener
+        .broker
+        .shares
+        .describe_sized(&group, sizes, wanted)
+        .await
+    {
         Ok(found) => response
             .with_group_state(text(state(found.members.len())))
             .with_group_epoch(found.epoch)
@@ -325,7 +331,10 @@ async fn group_offsets(
         .require(call, Operation::Describe, Resource::group(&group.group_id))
         .map_err(denied)?;
 
-    let statuses = match shares.describe_sized(&group.group_id, sizes).await {
+    let statuses = match shares
+        .describe_sized(&group.group_id, sizes, Describe::default())
+        .await
+    {
         Ok(description) => shares.statuses(&description).await,
         // As in Kafka, an unknown group has no offsets.
         Err(failure) if failure.code() == Code::GroupIdNotFound => Vec::new(),

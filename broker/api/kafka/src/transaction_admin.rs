@@ -45,33 +45,36 @@ pub(crate) async fn describe_producers(
             .retain(|index| seen.insert((topic.name.clone(), *index)));
     }
 
-    let mut results = Vec::new();
-    for topic in &request.topics {
-        for index in &topic.partition_indexes {
-            let describing = async {
-                check_topic_name(&topic.name).or(Err(ErrorCode::InvalidTopicException))?;
-                listener.require_topic(call, Read, &topic.name)?;
-                let image = metadata::topic(listener, &topic.name);
-                let group = metadata::hosted_partition(listener, image.as_deref(), *index)?.group;
+    let slots = &listener.broker.lists;
+    let items = request.topics.iter().flat_map(|topic| {
+        let image = check_topic_name(&topic.name)
+            .or(Err(ErrorCode::InvalidTopicException))
+            .and_then(|()| listener.require_topic(call, Read, &topic.name))
+            .map(|()| metadata::topic(listener, &topic.name));
 
-                let producers = listener
-                    .broker
-                    .transactions
-                    .describe_replica_producers(&topic.name, group)
-                    .await;
-                producers.map_err(|found| errors::fetch(&found))
-            };
+        topic.partition_indexes.iter().map(move |index| {
+            let image = image.clone();
+            slots.item((&topic.name, index), async move {
+                let describing = async {
+                    let group =
+                        metadata::hosted_partition(listener, image?.as_deref(), *index)?.group;
+                    let transactions = &listener.broker.transactions;
+                    let producers = transactions
+                        .describe_replica_producers(&topic.name, group)
+                        .await;
+                    producers.map_err(|found| errors::fetch(&found))
+                };
 
-            let result = match describing.await {
-                Ok(found) => PartitionResponse::default()
-                    .with_active_producers(found.iter().map(producer_state).collect()),
-                Err(error) => PartitionResponse::default().with_error_code(error.code()),
-            };
-            call.push(&mut results, result).await;
-        }
-    }
+                match describing.await {
+                    Ok(found) => PartitionResponse::default()
+                        .with_active_producers(found.iter().map(producer_state).collect()),
+                    Err(error) => PartitionResponse::default().with_error_code(error.code()),
+                }
+            })
+        })
+    });
 
-    let mut results = results.into_iter();
+    let mut results = call.push_descriptions(slots, items).await.into_iter();
     described_producers(&request, || results.next().unwrap_or_default())
 }
 

@@ -20,8 +20,8 @@ use raftline_proto::shares::reply::Response;
 use raftline_proto::shares::request::Operation;
 use raftline_proto::shares::reset::Start;
 use raftline_proto::shares::{
-    Assignment, Code, CopyStarts, Description, Empty, Failure, Forget, Head, Heartbeat, Inspect,
-    LogPosition, Partition, QueueName, Request, Reset,
+    Assignment, Code, CopyStarts, Describe, Description, Empty, Failure, Forget, Head, Heartbeat,
+    Inspect, LogPosition, Partition, QueueName, Request, Reset,
 };
 use raftline_proto::transactions::Isolation;
 use raftline_shard::controller::group_configs::ShareSettings;
@@ -201,7 +201,7 @@ impl ShareGroups {
         self: &'a Arc<Self>,
         group: &'a str,
     ) -> BoxFuture<'a, Result<Description, Failure>> {
-        self.describe_sized(group, &NO_SIZES)
+        self.describe_sized(group, &NO_SIZES, Describe::default())
     }
 
     /// Looks up the sizes of all groups, if that pays for a request that describes `count` of them.
@@ -218,13 +218,11 @@ impl ShareGroups {
         self: &'a Arc<Self>,
         group: &'a str,
         sizes: &'a GroupSizes,
+        wanted: Describe,
     ) -> BoxFuture<'a, Result<Description, Failure>> {
         Box::pin(async move {
             let _building = self.descriptions.acquire_many(sizes.weight(group)).await;
-            match self
-                .ask(group, Operation::Describe(Empty {}), false)
-                .await?
-            {
+            match self.ask(group, Operation::Describe(wanted), false).await? {
                 Response::Description(description) => Ok(description),
                 _ => Err(unexpected()),
             }

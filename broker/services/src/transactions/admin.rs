@@ -201,6 +201,7 @@ impl TransactionCoordinators {
         topic: &str,
         group: GroupId,
     ) -> Result<Vec<ProducerSummary>, FetchError> {
+        let _building = self.descriptions.acquire().await;
         let now = self.links.clock.now();
         let described = match self
             .links

@@ -27,7 +27,11 @@ impl CommittedOffsets {
     }
 
     pub fn get(&self, (topic, partition): &OffsetKey) -> Option<&OffsetValue> {
-        self.topics.get(topic)?.get(partition)
+        self.of_topic(topic)?.get(partition)
+    }
+
+    pub fn of_topic(&self, topic: &str) -> Option<&BTreeMap<i32, OffsetValue>> {
+        self.topics.get(topic)
     }
 
     pub fn insert(&mut self, topic: &str, partition: i32, value: OffsetValue) {

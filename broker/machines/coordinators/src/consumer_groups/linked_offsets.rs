@@ -73,7 +73,7 @@ impl LeaderContext<'_> {
         self.link_of(&partition.topic)
             .is_some_and(|link| link.phase == CopyPhase::Copying)
             && !self.is_changing(group, &key)
-            && self.fetched(group, partition.clone()).offset == previous
+            && self.fetched(group, alloc::vec![partition.clone()])[0].offset == previous
     }
 
     /// Returns whether an uncommitted record or an open transaction may still change an offset.

@@ -123,10 +123,7 @@ impl LeaderContext<'_> {
         }
 
         let mut fetched: Vec<FetchedOffset> = match fetch.partitions {
-            Some(partitions) => partitions
-                .into_iter()
-                .map(|asked| self.fetched(&fetch.group, asked))
-                .collect(),
+            Some(partitions) => self.fetched(&fetch.group, partitions),
             None => {
                 let all = self
                     .store
@@ -156,6 +153,32 @@ impl LeaderContext<'_> {
 
         self.turn
             .respond(request, Ok(GroupResponse::Offsets(fetched)));
+    }
+
+    /// Looks up the committed offsets. Consecutive partitions of one topic share its lookups.
+    pub(super) fn fetched(
+        &self,
+        group: &str,
+        partitions: Vec<TopicPartition>,
+    ) -> Vec<FetchedOffset> {
+        let offsets = self.store.offsets.get(group);
+
+        let mut values = Vec::with_capacity(partitions.len());
+        for of_topic in partitions.chunk_by(|left, right| left.topic == right.topic) {
+            let topic = &of_topic[0].topic;
+            let history = self.history.named(topic);
+            let stored = offsets.and_then(|offsets| offsets.of_topic(topic));
+
+            for asked in of_topic {
+                let value = stored.and_then(|stored| stored.get(&asked.partition));
+                values.push(value.and_then(|value| corrected(history, asked.partition, value)));
+            }
+        }
+
+        let pairs = partitions.into_iter().zip(values);
+        pairs
+            .map(|(asked, value)| fetched_offset(asked, value.as_deref()))
+            .collect()
     }
 
     pub(super) fn delete_offsets(&mut self, delete: OffsetDelete, request: RequestId) {
@@ -343,14 +366,6 @@ impl LeaderContext<'_> {
         } else {
             self.turn.respond_committed(request, group, response);
         }
-    }
-
-    pub(super) fn fetched(&self, group: &str, asked: TopicPartition) -> FetchedOffset {
-        let key = (asked.topic.clone(), asked.partition);
-        let stored = self.store.offset(group, &key);
-        let value = stored
-            .and_then(|value| corrected(self.history.named(&asked.topic), asked.partition, value));
-        fetched_offset(asked, value.as_deref())
     }
 }
 

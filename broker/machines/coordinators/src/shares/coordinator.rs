@@ -20,7 +20,7 @@ use raftline_proto::ids::{Offset, Term, TopicId};
 use raftline_proto::ordering::{CollectOrdered, Order};
 use raftline_proto::shares::reply::Response;
 use raftline_proto::shares::request::Operation;
-use raftline_proto::shares::{Code, Empty, Failure, Request};
+use raftline_proto::shares::{Code, Empty, Failure, Membership, Request};
 use raftline_proto::time::{Monotonic, Now};
 use raftline_shard::limits::SHARE_GROUP_ID_BYTES_MAX;
 use raftline_shard::types::{DisplayName, RequestId};
@@ -140,7 +140,7 @@ impl Context<'_> {
                 .map(Response::Membership),
             Operation::Open(open) => self.open(open),
             Operation::Write(write) => self.store_progress(write).map(done),
-            Operation::Describe(_) => self.describe().map(Response::Description),
+            Operation::Describe(wanted) => self.describe(wanted).map(Response::Description),
             Operation::Reset(reset) => self.reset(&reset, may_create).map(done),
             Operation::CopyStarts(copy) => self.copy_starts(&copy, may_create).map(done),
             Operation::Forget(forget) => self.forget(&forget.topics).map(done),
@@ -372,6 +372,19 @@ impl Machine for ShareCoordinator {
                 leader
                     .waiting
                     .push_back((leader.committed + leader.undo.len(), request, answer));
+            }
+            // A member acts on nothing in this response, so it is harmless even from a deposed leader.
+            (
+                Some(
+                    answer @ Ok(Response::Membership(Membership {
+                        assignment: None,
+                        member_epoch: 1..,
+                        ..
+                    })),
+                ),
+                _,
+            ) => {
+                outputs.push(Output::Respond { request, answer });
             }
             (Some(answer), _) => outputs.push(Output::RespondIfLeader { request, answer }),
             (None, _) => outputs.push(Output::Respond {

@@ -223,13 +223,17 @@ impl Context<'_> {
 
     /// Returns a number that changes with each write for one of the assigned partitions.
     fn writes(&self, assignment: &Assignment) -> u64 {
-        let heads = assignment.topics.iter().flat_map(|topic| {
-            topic
-                .indexes()
-                .into_iter()
-                .filter_map(move |index| self.store.head(self.group, topic.id(), index))
-        });
-        digest(heads.flat_map(|head| [head.owner, head.sequence]))
+        let mut heads = Vec::new();
+        for topic in &assignment.topics {
+            if topic.subset.is_empty() {
+                heads.extend(self.store.heads(self.group, topic.id()));
+            } else {
+                let head = |index: &i32| self.store.head(self.group, topic.id(), *index);
+                heads.extend(topic.subset.iter().filter_map(head));
+            }
+        }
+
+        digest(heads.iter().flat_map(|head| [head.owner, head.sequence]))
     }
 
     pub(super) fn assignment(&self, id: &str, member: &Member) -> Assignment {

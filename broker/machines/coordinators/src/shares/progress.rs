@@ -12,8 +12,8 @@ use raftline_proto::shares::description::{DescribedMember, DescribedPartition};
 use raftline_proto::shares::reply::Response;
 use raftline_proto::shares::reset::Start;
 use raftline_proto::shares::{
-    Code, CopyStarts, Description, Empty, Failure, Group, Head, Member, Open, Partition, Progress,
-    Reset, StoredPage, Topic, Write,
+    Code, CopyStarts, Describe, Description, Empty, Failure, Group, Head, Member, Open, Partition,
+    Progress, Reset, StoredPage, Topic, Write,
 };
 
 impl Context<'_> {
@@ -216,7 +216,7 @@ impl Context<'_> {
         Ok(())
     }
 
-    pub(super) fn describe(&self) -> Result<Description, Failure> {
+    pub(super) fn describe(&self, wanted: Describe) -> Result<Description, Failure> {
         let member = |(id, member): (&alloc::string::String, &Member)| DescribedMember {
             id: Clone::clone(id),
             member: Some(member.clone()),
@@ -240,7 +240,11 @@ impl Context<'_> {
         Ok(Description {
             epoch: self.epoch()?,
             members,
-            partitions: partitions.collect(),
+            partitions: if wanted.members_only {
+                Vec::new()
+            } else {
+                partitions.collect()
+            },
         })
     }
 

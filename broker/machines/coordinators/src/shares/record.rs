@@ -129,6 +129,17 @@ impl ShareStore {
         Some(*found)
     }
 
+    /// Returns the group's progress in each partition of a topic.
+    pub fn heads(&self, group: &str, topic: TopicId) -> impl Iterator<Item = Head> + use<'_> {
+        self.items(group, Item::Head(topic, 0))
+            .map_while(move |entry| {
+                let (Item::Head(of_topic, _), Value::Head(head)) = entry else {
+                    return None;
+                };
+                (*of_topic == topic).then_some(*head)
+            })
+    }
+
     pub fn pages(
         &self,
         group: &str,

@@ -99,8 +99,8 @@ impl ConsumerGroup {
             self.make_target(catalog, turn.now.monotonic, &mut plan);
         }
 
-        let (before, after) = self.step(&id, Some(&subscription.owned), &mut plan);
-        self.begin_session(&id, &before, &after, turn);
+        let before = self.step(&id, Some(&subscription.owned), &mut plan);
+        self.begin_session(&id, before.as_ref(), turn);
 
         // The member must send SyncGroup within its rebalance timeout.
         let sync_by = turn.now.monotonic + Duration::from_millis(u64::from(rebalance_timeout_ms));
@@ -110,7 +110,7 @@ impl ConsumerGroup {
         turn.append_each(plan);
 
         let joined = Joined {
-            generation: after.member_epoch,
+            generation: self.state.currents[&id].member_epoch,
             protocol_type: CONSUMER.to_owned(),
             protocol,
             leader: String::new(),

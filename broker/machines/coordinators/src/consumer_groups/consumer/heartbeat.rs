@@ -85,14 +85,16 @@ impl ConsumerGroup {
             }
         }
 
-        let (before, after) = self.step(&beat.member_id, beat.owned.as_ref(), &mut plan);
-        self.begin_session(&beat.member_id, &before, &after, turn);
+        let before = self.step(&beat.member_id, beat.owned.as_ref(), &mut plan);
+        self.begin_session(&beat.member_id, before.as_ref(), turn);
         turn.append_each(plan);
 
         let subscribes = beat.subscribed_topics.is_some() || beat.subscribed_regex.is_some();
         let full = beat.rebalance_timeout_ms >= 0 && subscribes && beat.owned.is_some();
 
         // An old epoch means that the response with the current epoch was lost.
+        let after = &self.state.currents[&beat.member_id];
+        let before = before.as_ref().unwrap_or(after);
         let told = beat.member_epoch == before.member_epoch && before.assigned == after.assigned;
         let usual = turn.config.heartbeat_interval_of(&self.id);
         let interval = if !self.is_assignment_deferred && self.is_reconciled() {
@@ -105,7 +107,7 @@ impl ConsumerGroup {
             member_epoch: after.member_epoch,
             heartbeat_interval_ms: millis(interval),
             session_timeout_ms: millis(turn.config.session_timeout_of(&self.id)),
-            assignment: (beat.member_epoch == 0 || full || !told).then_some(after.assigned),
+            assignment: (beat.member_epoch == 0 || full || !told).then(|| after.assigned.clone()),
         };
 
         turn.respond_committed(request, &self.id, GroupResponse::ConsumerHeartbeat(answer));
@@ -228,7 +230,12 @@ impl ConsumerGroup {
 
     /// Applies the heartbeat's fields to the member. Returns whether the change affects the target assignment.
     fn update_member(&mut self, beat: &ConsumerHeartbeat, plan: &mut Vec<GroupRecord>) -> bool {
-        let known = self.state.members.get(&beat.member_id).cloned();
+        let known = self.state.members.get(&beat.member_id);
+        if known.is_some_and(|member| has_no_settings_for(beat, member)) {
+            return false;
+        }
+
+        let known = known.cloned();
         let before = known.clone().unwrap_or_default();
         let mut after = ConsumerMemberValue {
             client_id: beat.client_id.clone(),
@@ -325,15 +332,16 @@ impl ConsumerGroup {
         );
     }
 
-    /// Moves the member one step towards its target assignment. Returns its state before and after.
+    /// Moves the member one step towards its target assignment. Returns its earlier state, if that has changed.
     pub(super) fn step(
         &mut self,
         id: &str,
         owned: Option<&Assignment>,
         plan: &mut Vec<GroupRecord>,
-    ) -> (CurrentValue, CurrentValue) {
+    ) -> Option<CurrentValue> {
         let known = self.state.currents.get(id);
-        let before = known.cloned().unwrap_or_default();
+        let initial = CurrentValue::default();
+        let before = known.unwrap_or(&initial);
         let nothing = Assignment::new();
         let target = self.state.targets.get(id).unwrap_or(&nothing);
         let others = self
@@ -342,32 +350,33 @@ impl ConsumerGroup {
             .iter()
             .filter(|(other, _)| **other != id);
         let others: Vec<&CurrentValue> = others.map(|(_, current)| current).collect();
-        let after = reconcile(&before, self.target_epoch(), target, owned, &others);
 
-        if known != Some(&after) {
-            let group = self.id.clone();
-            let member_id = String::from(id);
-            self.plan(
-                GroupRecord::ConsumerCurrent {
-                    group,
-                    member_id,
-                    value: Some(after.clone()),
-                },
-                plan,
-            );
-        }
+        let after = match reconcile(before, self.target_epoch(), target, owned, &others) {
+            Some(after) if known != Some(&after) => after,
+            None if known.is_none() => CurrentValue::default(),
+            Some(_) | None => return None,
+        };
 
-        (before, after)
+        let before = before.clone();
+        let record = GroupRecord::ConsumerCurrent {
+            group: self.id.clone(),
+            member_id: String::from(id),
+            value: Some(after),
+        };
+        self.plan(record, plan);
+        Some(before)
     }
 
+    /// Renews the member's session after [`Self::step`], which returned `before`.
     pub(super) fn begin_session(
         &mut self,
         member_id: &str,
-        before: &CurrentValue,
-        after: &CurrentValue,
+        before: Option<&CurrentValue>,
         turn: &CallContext<'_>,
     ) {
         let now = turn.now.monotonic;
+        let after = &self.state.currents[member_id];
+        let before = before.unwrap_or(after);
         let member = self.state.members.get(member_id);
         let span = Duration::from_millis(u64::from(
             member.map_or(0, |member| member.rebalance_timeout_ms),
@@ -398,6 +407,24 @@ impl ConsumerGroup {
 
 /// The member epoch of a static member that has left temporarily.
 pub(super) const STATIC_LEAVE_EPOCH: i32 = -2;
+
+/// Returns whether a heartbeat leaves all of a member's settings out, as most do.
+fn has_no_settings_for(beat: &ConsumerHeartbeat, member: &ConsumerMemberValue) -> bool {
+    let names = [
+        &beat.instance_id,
+        &beat.rack_id,
+        &beat.subscribed_regex,
+        &beat.server_assignor,
+    ];
+    let is_same_client = member.classic.is_none()
+        && member.client_id == beat.client_id
+        && member.client_host == beat.client_host;
+
+    is_same_client
+        && names.iter().all(|name| name.is_none())
+        && beat.subscribed_topics.is_none()
+        && beat.rebalance_timeout_ms < 0
+}
 
 fn is_subset(owned: &Assignment, assigned: &Assignment) -> bool {
     owned.iter().all(|(topic, partitions)| {

@@ -3,27 +3,27 @@
 
 use crate::consumer_groups::record::{Assignment, CurrentValue, MemberState};
 
-/// Returns the member's state after a heartbeat. `owned` holds the partitions that it reported, if any, and `others`
-/// holds the states of the other members.
+/// Returns the member's state after a heartbeat, or `None` if it has no step to take. `owned` holds the partitions that
+/// it reported, if any, and `others` holds the states of the other members.
 pub(super) fn reconcile(
     current: &CurrentValue,
     target_epoch: i32,
     target: &Assignment,
     owned: Option<&Assignment>,
     others: &[&CurrentValue],
-) -> CurrentValue {
+) -> Option<CurrentValue> {
     match current.state {
-        MemberState::Stable if current.member_epoch == target_epoch => current.clone(),
+        MemberState::Stable if current.member_epoch == target_epoch => None,
         // The member has not confirmed the revocation yet.
         MemberState::UnrevokedPartitions
             if owned.is_none_or(|owned| overlap(owned, &current.revoking)) =>
         {
-            current.clone()
+            None
         }
         MemberState::Stable
         | MemberState::UnrevokedPartitions
         | MemberState::UnreleasedPartitions => {
-            advance(current, target_epoch, target, owned, others).with_epochs_from(current)
+            Some(advance(current, target_epoch, target, owned, others).with_epochs_from(current))
         }
     }
 }
