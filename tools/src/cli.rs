@@ -11,7 +11,7 @@ use crate::topic_files::{apply, export};
 use crate::topics::{partition, schema, topic};
 use crate::transfers::{backup, bucket, link};
 use clap::error::{ContextKind, ContextValue, ErrorKind};
-use clap::{Parser, Subcommand};
+use clap::{Args as _, Parser, Subcommand};
 
 /// Manage a Raftline cluster, and produce and consume records.
 #[derive(Debug, Parser)]
@@ -234,6 +234,16 @@ pub enum Command {
     Broker(broker::BrokerArgs),
 }
 
+/// Returns the grammar of `produce` and `consume` alone, which scripts run in loops. Building the grammar of all commands
+/// would take a third of such a run's CPU time.
+pub(crate) fn record_commands() -> clap::Command {
+    let command = clap::Command::new;
+    GlobalOptions::augment_args(command("raftline"))
+        .subcommand_required(true)
+        .subcommand(produce::ProduceArgs::augment_args(command("produce")))
+        .subcommand(consume::ConsumeArgs::augment_args(command("consume")))
+}
+
 /// Explains what to use instead of a flag of Kafka's tools. These flags are no aliases, because their meaning differs.
 pub(crate) fn with_kafka_hint(mut error: clap::Error) -> clap::Error {
     if error.kind() == ErrorKind::UnknownArgument
@@ -270,11 +280,29 @@ fn kafka_hint(flag: &str) -> Option<&'static str> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use clap::CommandFactory as _;
+    use clap::{CommandFactory as _, FromArgMatches as _};
 
     #[test]
     fn clap_definition_is_valid() {
         Cli::command().debug_assert();
+    }
+
+    #[test]
+    fn the_short_grammar_parses_as_the_full_one_does() {
+        for line in [
+            "raftline produce events",
+            "raftline -b one.example:9192 produce orders -K : --tls",
+            "raftline consume events --until-end --output json",
+        ] {
+            let began = std::time::Instant::now();
+            let [short, full] = [record_commands(), Cli::command()].map(|grammar| {
+                let matches = grammar.try_get_matches_from(line.split(' ')).unwrap();
+                let mut cli = Cli::from_arg_matches(&matches).unwrap();
+                cli.common.began = began;
+                format!("{cli:?}")
+            });
+            assert_eq!(short, full);
+        }
     }
 
     #[test]

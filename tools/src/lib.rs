@@ -53,8 +53,9 @@ pub fn run() -> ExitCode {
         return code;
     }
 
-    let matches = Cli::command()
+    let matches = cli::record_commands()
         .try_get_matches()
+        .or_else(|_| Cli::command().try_get_matches())
         .unwrap_or_else(|error| cli::with_kafka_hint(help::with_layout(error)).exit());
     let format = matches.get_one("output").copied().unwrap_or_default();
     let fail = |error: &anyhow::Error| report_failure(error, format);
