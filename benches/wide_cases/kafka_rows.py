@@ -17,6 +17,7 @@ from wide_cases.kafka_site import SIZES, TIMEOUT_MS, Site, Size
 from wide_cases.rows import Contender, Row, cpu_clock
 
 RATIO_MAX = 1.5
+FLAGS = {"acls": "log", "super-users": "User:ANONYMOUS", "group-consumer-session-timeout-ms": TIMEOUT_MS}
 
 
 class Control(Kafka):  # type: ignore[misc]
@@ -31,9 +32,8 @@ class Control(Kafka):  # type: ignore[misc]
 
 
 def rows() -> Iterator[Row]:
-    flags = {"acls": "log", "super-users": "User:ANONYMOUS", "group-consumer-session-timeout-ms": TIMEOUT_MS}
     with contextlib.ExitStack() as stack:
-        raftline = stack.enter_context(contextlib.closing(Cluster(**flags)))
+        raftline = stack.enter_context(contextlib.closing(Cluster(**FLAGS)))
         class_path = fetched_class_path(raftline.directory, f"org.apache.kafka:kafka_2.13:{VERSION}")
         clusters = [raftline, stack.enter_context(contextlib.closing(Control(class_path)))]
 

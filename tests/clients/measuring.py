@@ -170,6 +170,13 @@ class Counted(Cluster):
         return costs
 
 
+class FairlyScheduled(Counted):
+    """Valgrind runs one thread at a time. By default, a busy thread can starve the heartbeats and cause elections."""
+
+    def launcher(self) -> list[str]:
+        return [*super().launcher(), "--fair-sched=yes"]
+
+
 class Process:
     def __init__(self, pid):
         self.pid = pid
