@@ -294,7 +294,7 @@ mod tests {
             "raftline -b one.example:9192 produce orders -K : --tls",
             "raftline consume events --until-end --output json",
         ] {
-            let began = std::time::Instant::now();
+            let began = tokio::time::Instant::now();
             let [short, full] = [record_commands(), Cli::command()].map(|grammar| {
                 let matches = grammar.try_get_matches_from(line.split(' ')).unwrap();
                 let mut cli = Cli::from_arg_matches(&matches).unwrap();
