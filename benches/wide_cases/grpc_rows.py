@@ -2,10 +2,10 @@
 
 import contextlib
 import functools
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Any
 
-from harness import Cluster  # type: ignore[import-not-found]
+from harness import Cluster, wait_for  # type: ignore[import-not-found]
 from kafka_wire import build_batch  # type: ignore[import-not-found]
 
 from wide_cases.grpc_client import GrpcClient
@@ -31,12 +31,21 @@ def requests(name: str, count: int) -> dict[str, dict[str, Any]]:
     }
 
 
+def succeeds(call: Callable[[], None]) -> bool:
+    """A new leader or coordinator rejects its first calls."""
+    with contextlib.suppress(AssertionError):
+        call()
+        return True
+    return False
+
+
 def rows() -> Iterator[Row]:
     with contextlib.closing(Cluster()) as cluster:
 
         def prepare(topic: str, method: str, fields: dict[str, Any]) -> list[Contender]:
             client = GrpcClient("raftline.api.v1.binpb", cluster.grpc[cluster.leader(topic) - 1])
             call = client.prepared(f"raftline.api.v1.Broker.{method}", fields)
+            wait_for(f"{method} succeeds", functools.partial(succeeds, call))
             return [Contender(timed(call), cpu_clock(cluster.processes.values()))]
 
         for size, count in SIZES.items():
