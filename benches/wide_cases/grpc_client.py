@@ -37,7 +37,7 @@ class GrpcClient:
             else:
                 response = unary(request, timeout=TIMEOUT_SECONDS)
 
-            has_error = "error" in method.output_type.fields_by_name and response.HasField("error")
-            assert not has_error, response.error
+            errors = [value for field, value in response.ListFields() if field.name == "error"]
+            assert not errors, errors
 
         return call
