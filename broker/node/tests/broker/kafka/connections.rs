@@ -400,10 +400,11 @@ async fn multi_topic_change_completes_after_its_client_disconnects() {
     })
     .await;
 
-    // The same applies to topics that a Metadata request auto-creates.
-    let wanted = topics
-        .iter()
-        .map(|topic| MetadataRequestTopic::default().with_name(Some(name(topic))));
+    // The same applies to topics that a Metadata request auto-creates. They have new names, because a deleted topic's
+    // name stays taken until its partitions have applied the deletion.
+    let wanted = topics.iter().map(|topic| {
+        MetadataRequestTopic::default().with_name(Some(name(&format!("new-{topic}"))))
+    });
     let request = MetadataRequest::default().with_topics(Some(wanted.collect()));
     let mut leaving = lone.connect().await;
     leaving.send(9, &request).await;

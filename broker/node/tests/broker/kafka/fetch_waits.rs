@@ -137,24 +137,36 @@ async fn partition_fetches(broker: &SingleBroker) -> usize {
 async fn record_costs_no_work_on_other_partitions() {
     for style in STYLES {
         let (broker, mut consumer) = Consumer::start(style, 64).await;
-        let before = partition_fetches(&broker).await;
+        let mut offset = 0;
 
-        for partition in 0..64 {
-            let number = consumer.send(LONG_MS).await;
-            produce(&broker, partition).await;
+        // A change of the metadata renews all 64 waits, and a new broker makes several such changes in its first
+        // seconds. So repeat until a round has none.
+        eventually_async("a round with two fetches per record at most", async || {
+            let before = partition_fetches(&broker).await;
+            for partition in 0..64 {
+                let number = consumer.send(LONG_MS).await;
+                produce(&broker, partition).await;
 
-            let answer = consumer.receive(number).await;
-            assert_eq!(records(&answer), [(partition, 0)], "{style:?}");
-            assert_eq!(
-                found(&answer).len(),
-                if style == Style::Full { 64 } else { 1 }
-            );
-        }
+                let answer = consumer.receive(number).await;
+                assert_eq!(records(&answer), [(partition, offset)], "{style:?}");
+                assert_eq!(
+                    found(&answer).len(),
+                    if style == Style::Full { 64 } else { 1 }
+                );
+            }
+            offset += 1;
 
-        // A record needs one wait, and one read if it arrives before the request. The bound also allows one late
-        // metadata change. Asking every partition in every request would count 64 * 64.
-        let count = partition_fetches(&broker).await - before;
-        assert!((63..=4 * 64).contains(&count), "{style:?}: {count}");
+            // A record needs one wait, and one read if it arrives before the request. Asking every partition in every
+            // request would count 64 * 64.
+            let count = partition_fetches(&broker).await - before;
+            if (63..=2 * 64).contains(&count) {
+                Ok(())
+            } else {
+                Err((style, count))
+            }
+        })
+        .await;
+
         broker.stop().await;
     }
 }
