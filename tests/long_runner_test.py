@@ -304,7 +304,7 @@ class RealTable(unittest.TestCase):
                 self.assertTrue(real.alone, real.name)
 
     def test_core_paths_select_every_regular_step(self):
-        crates = ("raft", "storage", "proto", "client", "tools", "broker/core/shard", "broker/services", "broker/node", "broker/formats/kafka")
+        crates = ("raft", "storage", "proto", "client", "tools", "broker/shard", "broker/services", "broker/node", "broker/formats/kafka")
 
         for path in ("Cargo.lock", "tests/clients/harness.py", *(f"{crate}/src/lib.rs" for crate in crates)):
             self.assertEqual(self.runner["touched_by"](path), self.runner["named"](["regular"]), path)

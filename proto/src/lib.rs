@@ -1,6 +1,6 @@
 //! Raftline's shared data types: ids, units and all byte layouts, without any behaviour.
 //!
-//! Without features, this crate is `no_std`, reads no clock and does no I/O. The pure crates (`raft`, `broker/core/shard`)
+//! Without features, this crate is `no_std`, reads no clock and does no I/O. The pure crates (`raft`, `broker/shard`)
 //! use it that way. The feature `std` adds compression, `tables` adds the messages of state machines, `grpc` adds the
 //! generated services, and `json` adds the JSON form of some management messages.
 //!

@@ -23,7 +23,7 @@ const LAYERS: [(&str, u8); 44] = [
     ("broker/formats/kafka", 2),
     ("broker/machines/lua", 2),
     ("broker/core/common", 2),
-    ("broker/core/shard", 3),
+    ("broker/shard", 3),
     ("broker/core/http-client", 3),
     ("client", 3),
     ("broker/transfers/kafka-client", 4),
@@ -44,7 +44,7 @@ const LAYERS: [(&str, u8); 44] = [
     ("tests/sim", 9),
     ("broker/services", 9),
     ("broker/admin", 10),
-    ("broker/transfers/links", 11),
+    ("broker/links", 11),
     ("broker/api/listener", 11),
     ("broker/api/grpc", 12),
     ("broker/api/http", 12),
@@ -66,7 +66,7 @@ const RESTRICTED: [(&str, &[&str]); 8] = [
         "client",
         &["raftline-proto", "raftline-security", "raftline-wait"],
     ),
-    ("broker/core/shard", &["raftline-proto", "raftline-raft"]),
+    ("broker/shard", &["raftline-proto", "raftline-raft"]),
     (
         "broker/transfers/balancer",
         &["raftline-proto", "raftline-shard"],
@@ -96,7 +96,7 @@ struct ModuleLayers {
 
 const MODULE_LAYERS: [ModuleLayers; 4] = [
     ModuleLayers {
-        sources: "broker/core/shard/src",
+        sources: "broker/shard/src",
         layers: &[
             ("group", &[]),
             ("controller", &["group"]),
@@ -147,7 +147,7 @@ const MODULE_LAYERS: [ModuleLayers; 4] = [
 /// Pure crates, with the only outside dependencies that they may have. Neither they nor these use the standard library.
 const PURE: [(&str, &[&str]); 7] = [
     ("raft", &[]),
-    ("broker/core/shard", &["rpds", "smallvec"]),
+    ("broker/shard", &["rpds", "smallvec"]),
     ("broker/transfers/balancer", &[]),
     ("broker/machines/runtime", &["bytes"]),
     ("broker/machines/applications", &["bytes"]),

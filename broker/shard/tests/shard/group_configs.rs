@@ -19,7 +19,7 @@ fn the_page_lists_every_group_config() {
     let table = rows.concat();
 
     assert!(
-        include_str!("../../../../../docs/share-groups.md").contains(&table),
+        include_str!("../../../../docs/share-groups.md").contains(&table),
         "update the page to:\n{table}"
     );
 }

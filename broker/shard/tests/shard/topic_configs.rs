@@ -4,7 +4,7 @@ use raftline_shard::controller::internal_topics::{INTERNAL_TOPICS, TRANSACTIONS}
 use raftline_shard::topic_configs::tiers::{Exclusion, topic_uploads};
 use raftline_shard::topic_configs::{CONFIG_KEYS, ConfigDefault, ConfigKind};
 
-const PAGE: &str = include_str!("../../../../../docs/topic-configs.md");
+const PAGE: &str = include_str!("../../../../docs/topic-configs.md");
 
 /// Returns the cells of the page's table rows that start with a name in backticks.
 fn rows() -> Vec<Vec<&'static str>> {
