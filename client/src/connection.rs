@@ -113,8 +113,8 @@ impl Connections {
         purpose: fn(usize) -> Purpose,
         address: &str,
     ) -> Result<(Session, SubscriptionSlot), ConnectError> {
-        let mut seats = self.slots.lock();
-        let connections = seats.entry(address.to_owned()).or_default();
+        let mut locks = self.slots.lock();
+        let connections = locks.entry(address.to_owned()).or_default();
         let with_room = connections
             .iter()
             .position(|taken| Arc::strong_count(taken) <= SUBSCRIPTIONS_PER_CONNECTION);
@@ -238,7 +238,7 @@ mod tests {
     #[tokio::test]
     async fn subscriptions_open_another_connection_only_when_all_are_full() {
         let connections = Connections::new(&ClientConfig::default());
-        let seat = || {
+        let inbox_lock = || {
             connections
                 .reserve_subscription("127.0.0.1:9192")
                 .expect("an address")
@@ -246,15 +246,15 @@ mod tests {
 
         let count = || connections.channels.lock().len();
         let mut held: Vec<_> = (0..2 * SUBSCRIPTIONS_PER_CONNECTION)
-            .map(|_| seat())
+            .map(|_| inbox_lock())
             .collect();
         assert_eq!(count(), 2);
 
         drop(held.swap_remove(0));
-        held.push(seat());
+        held.push(inbox_lock());
         assert_eq!(count(), 2);
 
-        held.push(seat());
+        held.push(inbox_lock());
         assert_eq!(count(), 3);
     }
 

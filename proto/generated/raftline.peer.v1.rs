@@ -584,7 +584,7 @@ pub struct SettlePartition {
     pub term: u64,
     /// The number of the completed reassignment (its assignment epoch), counted from 1 for each partition.
     #[prost(uint64, tag = "5")]
-    pub wish: u64,
+    pub assignment_epoch: u64,
     /// The end of the leader's log. Used since feature level 16, if the report completes an unsafe recovery.
     #[prost(uint64, tag = "6")]
     pub end_offset: u64,
@@ -601,7 +601,7 @@ pub struct ReportReplica {
     pub node: u32,
     /// The number of the partition's latest reassignment that the reporting broker knows of, or 0 if there was none.
     #[prost(uint64, tag = "4")]
-    pub wish: u64,
+    pub assignment_epoch: u64,
     /// True if the Raft group has removed the replica, so that the broker needs a new one. False if the replica is offline
     /// because it lost data.
     #[prost(bool, tag = "5")]
@@ -1849,7 +1849,7 @@ pub struct RecoverPartition {
     #[prost(uint64, tag = "4")]
     pub term: u64,
     #[prost(uint64, tag = "5")]
-    pub wish: u64,
+    pub assignment_epoch: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RecoverCoordinator {

@@ -244,7 +244,7 @@ pub struct ReplicaChanges {
     pub settled: Term,
     /// The number of reassignments requested so far (the assignment epoch). The leader includes this number when it
     /// reports a reassignment as complete, to identify that reassignment.
-    pub wish: u64,
+    pub assignment_epoch: u64,
     /// The most recent unsafe recovery. Since level 7.
     pub recovery: Option<UnsafeRecovery>,
     /// The brokers whose current or future replica stores no records, in ascending order. Since level 7.
@@ -399,10 +399,12 @@ impl PartitionRecord {
         !self.is_moving() && self.awaited().any(|awaited| awaited == node)
     }
 
-    /// Returns the number of reassignments so far; see [`ReplicaChanges::wish`].
+    /// Returns the number of reassignments so far; see [`ReplicaChanges::assignment_epoch`].
     #[must_use]
     pub fn assignment_epoch(&self) -> u64 {
-        self.changes.as_ref().map_or(0, |changes| changes.wish)
+        self.changes
+            .as_ref()
+            .map_or(0, |changes| changes.assignment_epoch)
     }
 
     /// Returns the group's initial voters.

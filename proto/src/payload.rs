@@ -101,7 +101,7 @@ const WITNESS_VERSION: u16 = 3;
 pub fn encode_membership(membership: &Membership) -> Result<Vec<u8>, PayloadError> {
     check_membership(membership)?;
     let mut writer = Writer::new();
-    let has_changed = membership.is_joint() || membership.wish > 0;
+    let has_changed = membership.is_joint() || membership.assignment_epoch > 0;
     let has_witnesses = !membership.witnesses.is_empty();
     writer.u16(match has_changed {
         true if has_witnesses => WITNESS_VERSION,
@@ -113,7 +113,7 @@ pub fn encode_membership(membership: &Membership) -> Result<Vec<u8>, PayloadErro
     put_nodes(&mut writer, &membership.learners);
     if has_changed {
         put_nodes(&mut writer, &membership.outgoing);
-        writer.u64(membership.wish);
+        writer.u64(membership.assignment_epoch);
         if has_witnesses {
             put_voters(&mut writer, &membership.witnesses)?;
         }
@@ -143,7 +143,7 @@ pub fn decode_membership(bytes: &[u8]) -> Result<Membership, PayloadError> {
         Vec::new()
     };
 
-    let wish = if has_changed { reader.u64()? } else { 0 };
+    let assignment_epoch = if has_changed { reader.u64()? } else { 0 };
     let witnesses = if version == WITNESS_VERSION {
         get_voters(&mut reader)?
     } else {
@@ -151,7 +151,7 @@ pub fn decode_membership(bytes: &[u8]) -> Result<Membership, PayloadError> {
     };
 
     reader.finish()?;
-    if has_changed && outgoing.is_empty() && wish == 0 {
+    if has_changed && outgoing.is_empty() && assignment_epoch == 0 {
         return Err(PayloadError::NoVoters);
     }
 
@@ -159,7 +159,7 @@ pub fn decode_membership(bytes: &[u8]) -> Result<Membership, PayloadError> {
         voters,
         learners,
         outgoing,
-        wish,
+        assignment_epoch,
         witnesses,
     };
     check_membership(&membership)?;

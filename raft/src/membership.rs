@@ -41,7 +41,7 @@ impl Raft {
         }
 
         let current = self.log.membership();
-        if target.wish < current.wish {
+        if target.assignment_epoch < current.assignment_epoch {
             // The group has already adopted a newer assignment epoch.
             return Pursuit::UnderWay;
         }

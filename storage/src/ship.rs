@@ -147,7 +147,7 @@ impl<D: Disk> Staging<D> {
         self.sync(&file, &partial)?;
         self.disk.rename(&partial, &whole).map_err(failed)?;
 
-        if self.group != GroupId::COORDINATOR {
+        if self.group != GroupId::METADATA {
             // Best effort: without a footer, the segment is just scanned again.
             drop(footer::append(&*file, &scanned));
         }

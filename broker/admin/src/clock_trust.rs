@@ -12,7 +12,7 @@ use raftline_services::local_node::LocalNode;
 pub struct ClockTrust {
     node: NodeId,
     clock: Clock,
-    pulse: HeartbeatSender,
+    heartbeat: HeartbeatSender,
 }
 
 impl ClockTrust {
@@ -20,7 +20,7 @@ impl ClockTrust {
         Self {
             node: node.identity.node(),
             clock: node.clock,
-            pulse: node.pulse.clone(),
+            heartbeat: node.heartbeat.clone(),
         }
     }
 
@@ -41,7 +41,7 @@ impl ClockTrust {
                  trusted again"
             );
             let now = self.clock.system_now();
-            self.pulse.trust_clock(now);
+            self.heartbeat.trust_clock(now);
             now.wall
         };
         audit::recorded(change, trust, |_| Outcome::Done).await

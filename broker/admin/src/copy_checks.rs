@@ -178,7 +178,10 @@ impl CopyChecks {
 
         // Another shard may act on new metadata a moment before the view has it.
         let is_current = |partition: &PartitionRecord| {
-            let assignment = partition.changes.as_ref().map_or(0, |changes| changes.wish);
+            let assignment = partition
+                .changes
+                .as_ref()
+                .map_or(0, |changes| changes.assignment_epoch);
             assignment < check.assignment
                 || (assignment == check.assignment && partition.is_moving())
         };

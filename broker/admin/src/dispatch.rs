@@ -87,7 +87,7 @@ impl Admin {
         Box::pin(async move {
             let forwarder = &self.broker.forwarder;
             let attempt = || async {
-                let node = forwarder.live_leader(GroupId::COORDINATOR);
+                let node = forwarder.live_leader(GroupId::METADATA);
                 let node = node.ok_or_else(OperationError::no_controller)?;
                 self.run_on(node, client, row, request.clone()).await
             };

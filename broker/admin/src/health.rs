@@ -107,7 +107,7 @@ impl Health {
         let leader = self
             .broker
             .view
-            .leader(GroupId::COORDINATOR)
+            .leader(GroupId::METADATA)
             .and_then(|known| known.leader);
 
         if image.cluster.is_some()
@@ -173,7 +173,7 @@ impl Health {
         let view = &self.broker.view;
         let own = self.broker.identity.node();
         if view
-            .leader(GroupId::COORDINATOR)
+            .leader(GroupId::METADATA)
             .and_then(|known| known.leader)
             != Some(own)
         {
@@ -345,9 +345,9 @@ impl Health {
     pub fn not_safe_to_stop(&self) -> BoxFuture<'_, Vec<String>> {
         Box::pin(async move {
             let peers = self.ask_peers().await;
-            let coordinator = self.broker.replicas.report(GroupId::COORDINATOR).await;
+            let coordinator = self.broker.replicas.report(GroupId::METADATA).await;
             let own = self.broker.identity.node();
-            let outlook = self.broker.liveness.snapshot();
+            let liveness = self.broker.liveness.snapshot();
             let image = self.broker.view.image();
             let conditions = self.broker.view.conditions();
             let mut last = Vec::new();
@@ -359,7 +359,7 @@ impl Health {
                 if self.broker.view.failure(record.group).is_some() {
                     return;
                 }
-                if record.group != GroupId::COORDINATOR
+                if record.group != GroupId::METADATA
                     && self.broker.view.in_sync(record.group).is_none()
                 {
                     return unknown.push(name());
@@ -370,8 +370,8 @@ impl Health {
                     .view
                     .leader(record.group)
                     .and_then(|known| known.leader);
-                let leader = leader.filter(|leader| outlook.is_up(*leader));
-                let in_sync = outlook.replicas(&self.broker.view, record, leader).in_sync;
+                let leader = leader.filter(|leader| liveness.is_up(*leader));
+                let in_sync = liveness.replicas(&self.broker.view, record, leader).in_sync;
                 let can_vote = |node: &NodeId| {
                     peers
                         .get(node)
@@ -416,7 +416,7 @@ impl Health {
 
             for replicas in quorums.into_iter().filter(|voters| !voters.is_empty()) {
                 let record = PartitionRecord {
-                    group: GroupId::COORDINATOR,
+                    group: GroupId::METADATA,
                     replicas,
                     changes: None,
                 };
@@ -588,14 +588,14 @@ impl Health {
         };
         *log_end = replica.end_offset.min(*log_end);
 
-        let outlook = self.broker.liveness.snapshot();
+        let liveness = self.broker.liveness.snapshot();
         let leader = self
             .broker
             .view
             .leader(group)
             .and_then(|known| known.leader);
         let is_open =
-            |node: &NodeId| outlook.is_up(*node) && !self.broker.view.is_closed_on(*node, group);
+            |node: &NodeId| liveness.is_up(*node) && !self.broker.view.is_closed_on(*node, group);
         let is_stopped_peer = |node: NodeId| {
             let conditions = self.broker.view.conditions();
             let condition = conditions.get(&node);
@@ -610,7 +610,7 @@ impl Health {
             None => Progress::CaughtUp,
         };
 
-        match leader.filter(|leader| outlook.is_up(*leader)) {
+        match leader.filter(|leader| liveness.is_up(*leader)) {
             Some(leader) if leader == own => machine_progress,
             Some(_)
                 if !replica.is_joining

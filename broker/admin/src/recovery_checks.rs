@@ -87,7 +87,7 @@ impl RecoveryCheck {
         let controller = self
             .broker
             .view
-            .leader(GroupId::COORDINATOR)
+            .leader(GroupId::METADATA)
             .and_then(|known| known.leader);
         let controller = controller.ok_or(ControllerError::NotLeader { leader: None })?;
         let inquiry = Inquiry::Recovery {

@@ -116,7 +116,7 @@ fn controlled_links(context: &LinkContext) -> Vec<Arc<LinkRecord>> {
     let broker = &context.broker;
     let controller = broker
         .view
-        .leader(GroupId::COORDINATOR)
+        .leader(GroupId::METADATA)
         .and_then(|known| known.leader);
     if controller != Some(broker.identity.node()) {
         return Vec::new();

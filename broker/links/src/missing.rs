@@ -54,7 +54,7 @@ pub(crate) async fn warn_of_known(
 
 /// Returns the problems that the controller last found.
 async fn reported(context: &LinkContext, link: &LinkRecord) -> Option<Vec<Problem>> {
-    let controller = context.leader_of(GroupId::COORDINATOR)?;
+    let controller = context.leader_of(GroupId::METADATA)?;
     let inquiry = Inquiry::Links(Some(link.name.clone()));
     let asking = context
         .broker

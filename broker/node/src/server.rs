@@ -600,7 +600,7 @@ fn local_node(
         view: Arc::clone(engine.view()),
         shards: engine.shards().clone(),
         peers: peers.clone(),
-        pulse: engine.heartbeat().clone(),
+        heartbeat: engine.heartbeat().clone(),
         clock: own.clock,
         reserve_bytes: engine.reserve_bytes(),
         stop: stop.clone(),
@@ -653,7 +653,7 @@ async fn wait_for_metadata(view: &NodeView, peers: &Peers) -> Result<(), ServeEr
     let mut changes = view.changes();
     loop {
         changes.borrow_and_update();
-        if let Some(reason) = view.failure(GroupId::COORDINATOR) {
+        if let Some(reason) = view.failure(GroupId::METADATA) {
             let may_heal =
                 view.were_metadata_damaged.load(Ordering::Relaxed) && !peers.states().is_empty();
             return if may_heal {
@@ -663,7 +663,7 @@ async fn wait_for_metadata(view: &NodeView, peers: &Peers) -> Result<(), ServeEr
             };
         }
 
-        if view.leader(GroupId::COORDINATOR).is_some() || changes.changed().await.is_err() {
+        if view.leader(GroupId::METADATA).is_some() || changes.changed().await.is_err() {
             return Ok(());
         }
     }

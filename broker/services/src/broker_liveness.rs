@@ -81,16 +81,16 @@ impl BrokerLiveness {
         let change = self.view.change_count();
         let now = self.clock.monotonic();
         let mut last = self.last.lock();
-        if let Some((known, made, outlook)) = &*last
+        if let Some((known, made, liveness)) = &*last
             && *known == change
             && now.since(*made) < SNAPSHOT_AGE_MAX
         {
-            return Arc::clone(outlook);
+            return Arc::clone(liveness);
         }
 
-        let outlook = Arc::new(self.take_snapshot(now));
-        *last = Some((change, now, Arc::clone(&outlook)));
-        outlook
+        let liveness = Arc::new(self.take_snapshot(now));
+        *last = Some((change, now, Arc::clone(&liveness)));
+        liveness
     }
 
     fn take_snapshot(&self, now: Monotonic) -> LivenessSnapshot {
@@ -106,23 +106,23 @@ impl BrokerLiveness {
             }
         });
 
-        let mut outlook = LivenessSnapshot {
+        let mut liveness = LivenessSnapshot {
             own,
             heard: view.alive(),
             gone: self.peers.stopped_peers(),
             fenced,
         };
 
-        if !outlook.fenced.is_empty() {
+        if !liveness.fenced.is_empty() {
             let partitions = image.topics.iter().flat_map(|topic| &topic.partitions);
             for partition in partitions {
-                for node in outlook.unreachable_majority(&partition.replicas) {
-                    outlook.fenced.remove(&node);
+                for node in liveness.unreachable_majority(&partition.replicas) {
+                    liveness.fenced.remove(&node);
                 }
             }
         }
 
-        outlook
+        liveness
     }
 
     /// Compares a client's leader epoch with the partition's latest known Raft term.
@@ -148,14 +148,14 @@ impl BrokerLiveness {
     /// term never decreases, and is 0 until this broker hears of the partition.
     pub fn advertised_leader(
         &self,
-        outlook: &LivenessSnapshot,
+        liveness: &LivenessSnapshot,
         record: &PartitionRecord,
     ) -> (Option<NodeId>, Term) {
-        let (leader, epoch) = self.known_leader(outlook, record);
+        let (leader, epoch) = self.known_leader(liveness, record);
         let leader = leader.or_else(|| {
             self.view.leader(record.group)?;
             let last = self.view.last_leader(record.group);
-            outlook.guess_unreachable_leader(&record.replicas, last, self.clock.monotonic())
+            liveness.guess_unreachable_leader(&record.replicas, last, self.clock.monotonic())
         });
         (leader, epoch)
     }
@@ -164,12 +164,12 @@ impl BrokerLiveness {
     /// this never guesses a leader among the unreachable brokers.
     pub fn known_leader(
         &self,
-        outlook: &LivenessSnapshot,
+        liveness: &LivenessSnapshot,
         record: &PartitionRecord,
     ) -> (Option<NodeId>, Term) {
         let (leader, epoch) = self.view.leader_and_epoch(record.group).unwrap_or_default();
         (
-            leader.filter(|node| outlook.is_advertised(*node) && !outlook.is_gone(*node)),
+            leader.filter(|node| liveness.is_advertised(*node) && !liveness.is_gone(*node)),
             epoch,
         )
     }
@@ -177,15 +177,18 @@ impl BrokerLiveness {
     /// Returns the partition's leader, if it is up, and its in-sync replicas.
     pub fn leader_and_in_sync(
         &self,
-        outlook: &LivenessSnapshot,
+        liveness: &LivenessSnapshot,
         record: &PartitionRecord,
     ) -> (Option<NodeId>, Vec<NodeId>) {
         let leader = self
             .view
             .leader(record.group)
             .and_then(|known| known.leader)
-            .filter(|it| outlook.is_up(*it));
-        (leader, outlook.replicas(&self.view, record, leader).in_sync)
+            .filter(|it| liveness.is_up(*it));
+        (
+            leader,
+            liveness.replicas(&self.view, record, leader).in_sync,
+        )
     }
 
     /// Chooses the replica from which a consumer in `rack` reads. Only in-sync replicas qualify, and an empty rack
@@ -315,7 +318,7 @@ mod tests {
         expected: Option<u32>,
     ) {
         let nodes = |nodes: &[u32]| nodes.iter().copied().map(NodeId).collect::<BTreeSet<_>>();
-        let outlook = LivenessSnapshot {
+        let liveness = LivenessSnapshot {
             own: NodeId(3),
             heard: nodes(&[4, 5]),
             gone: nodes(&[6]),
@@ -324,7 +327,7 @@ mod tests {
 
         let replicas: Vec<NodeId> = replicas.iter().copied().map(NodeId).collect();
         let at = Monotonic::ZERO + Duration::from_secs(seconds);
-        let found = outlook.guess_unreachable_leader(&replicas, last.map(NodeId), at);
+        let found = liveness.guess_unreachable_leader(&replicas, last.map(NodeId), at);
         assert_eq!(
             found.map(|node| node.0),
             expected,

@@ -260,7 +260,7 @@ impl Cluster {
             return self.local_controller.execute(command).await;
         }
 
-        let (node, leader) = match self.forwarder.leader(GroupId::COORDINATOR, at_most).await? {
+        let (node, leader) = match self.forwarder.leader(GroupId::METADATA, at_most).await? {
             LeaderRoute::Here => return self.local_controller.execute(command).await,
             LeaderRoute::There(node, _) if self.is_streamed(&command) => {
                 return self.stream_command(node, command).await;
@@ -727,7 +727,7 @@ pub(crate) mod tests {
         };
 
         node.view.set_leader(
-            GroupId::COORDINATOR,
+            GroupId::METADATA,
             GroupLeader {
                 term: Term(1),
                 leader: Some(leader),

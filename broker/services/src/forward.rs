@@ -283,7 +283,7 @@ impl Forwarder {
 
     /// Returns the term in which this broker is the controller.
     pub fn controller_term(&self) -> Option<Term> {
-        let known = self.view.leader(GroupId::COORDINATOR)?;
+        let known = self.view.leader(GroupId::METADATA)?;
         (known.role == Role::Leader).then_some(known.term)
     }
 

@@ -18,7 +18,7 @@ pub struct LocalNode {
     pub view: Arc<NodeView>,
     pub shards: Shards,
     pub peers: Peers,
-    pub pulse: HeartbeatSender,
+    pub heartbeat: HeartbeatSender,
     pub clock: Clock,
     /// The free disk space, in bytes, below which produce requests are rejected.
     pub reserve_bytes: u64,

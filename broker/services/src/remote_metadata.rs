@@ -44,7 +44,7 @@ pub(crate) async fn follow_controller(view: Arc<NodeView>, forwarder: Arc<Forwar
 }
 
 async fn read(forwarder: &Forwarder) -> Option<(Index, Vec<SnapshotPart>)> {
-    let leader = forwarder.leader(GroupId::COORDINATOR, limits::FORWARD_LEADER_WAIT);
+    let leader = forwarder.leader(GroupId::METADATA, limits::FORWARD_LEADER_WAIT);
     let Ok(LeaderRoute::There(node, other)) = leader.await else {
         return None;
     };

@@ -159,12 +159,12 @@ impl ReplicaQueries {
             .filter(|partition| partition.replicas.contains(&own));
         let groups: Vec<GroupId> = here.map(|partition| partition.group).collect();
 
-        let ReplicaReport::Open(metadata) = self.report(GroupId::COORDINATOR).await else {
+        let ReplicaReport::Open(metadata) = self.report(GroupId::METADATA).await else {
             return None;
         };
 
         let mut told = ReplicaTerms::default();
-        told.add(own, GroupId::COORDINATOR, &metadata);
+        told.add(own, GroupId::METADATA, &metadata);
         for (group, report) in groups.iter().zip(self.reports(&groups).await) {
             if let ReplicaReport::Open(found) = report {
                 told.add(own, *group, &found);

@@ -52,7 +52,7 @@ pub(crate) fn node(data_dir: &Path, shards: Shards, peers: &BTreeMap<NodeId, Str
         identity,
         view: Arc::default(),
         shards,
-        pulse: raftline_engine::threads::heartbeat::channel().0,
+        heartbeat: raftline_engine::threads::heartbeat::channel().0,
         clock: Clock::start(),
         reserve_bytes: 0,
         stop: CancellationToken::new(),

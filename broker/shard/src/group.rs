@@ -98,7 +98,7 @@ pub(crate) struct Group {
     /// reverted.
     wanted: Option<Box<Membership>>,
     /// The reassignment whose completion must be reported to the controller, identified by its assignment epoch: see
-    /// [`ReplicaChanges::wish`](raftline_proto::metadata::ReplicaChanges::wish).
+    /// [`ReplicaChanges::assignment_epoch`](raftline_proto::metadata::ReplicaChanges::assignment_epoch).
     pending_assignment: Option<u64>,
     recovery: Option<UnsafeRecovery>,
     /// The term in which the last reassignment, recovery or restore completed, according to the metadata.
@@ -290,20 +290,20 @@ impl Group {
         self.settled_term = changes.map_or(Term::ZERO, |changes| changes.settled);
         let wanted = changes
             .map(|changes| Membership {
-                wish: changes.wish,
+                assignment_epoch: changes.assignment_epoch,
                 witnesses: changes.witnesses.clone(),
                 ..Membership::of_voters(partition.wanted().collect())
             })
             .map(Box::new);
 
-        let wish = changes
+        let assignment_epoch = changes
             .filter(|_| partition.is_moving())
-            .map(|changes| changes.wish);
-        let is_news = (&self.wanted, self.pending_assignment) != (&wanted, wish);
+            .map(|changes| changes.assignment_epoch);
+        let is_news = (&self.wanted, self.pending_assignment) != (&wanted, assignment_epoch);
 
         if is_news {
             self.wanted = wanted;
-            self.pending_assignment = wish;
+            self.pending_assignment = assignment_epoch;
             self.reported = None;
             self.copy_check = PendingCopyCheck::of(partition);
         }
@@ -445,7 +445,7 @@ impl Group {
     }
 
     /// Updates the metadata group's desired membership: the chosen voters, and all other brokers as learners. Returns
-    /// whether it changed. A membership from an unsafe recovery has a higher `wish` (change counter) than the metadata,
+    /// whether it changed. A membership from an unsafe recovery has a higher `assignment_epoch` (change counter) than the metadata,
     /// so it stays in force until `image` records that recovery.
     pub fn follow_brokers(&mut self, image: &MetadataImage) -> bool {
         let wanted = Some(Box::new(self.metadata_membership(image)));
@@ -478,7 +478,7 @@ impl Group {
         Membership {
             voters,
             learners,
-            wish: image.recoveries,
+            assignment_epoch: image.recoveries,
             ..Membership::default()
         }
     }
@@ -498,9 +498,12 @@ impl Group {
     /// Returns whether a reassignment is in progress. Checks the cluster metadata, and also this log's latest
     /// membership entry if that is newer than the metadata.
     pub fn is_moving(&self) -> bool {
-        let known = self.wanted.as_ref().map_or(0, |wanted| wanted.wish);
+        let known = self
+            .wanted
+            .as_ref()
+            .map_or(0, |wanted| wanted.assignment_epoch);
         self.pending_assignment.is_some()
-            || matches!(&self.stage, Stage::Open(raft) if raft.membership().wish > known)
+            || matches!(&self.stage, Stage::Open(raft) if raft.membership().assignment_epoch > known)
     }
 
     /// Returns whether this replica is running and its Raft membership includes `node`.
@@ -640,8 +643,12 @@ impl Group {
         else {
             return None;
         };
-        let wish = self.wanted.as_ref().map_or(0, |wanted| wanted.wish);
-        (healing.is_exhausted() && reported.replace(wish) != Some(wish)).then_some(wish)
+        let assignment_epoch = self
+            .wanted
+            .as_ref()
+            .map_or(0, |wanted| wanted.assignment_epoch);
+        (healing.is_exhausted() && reported.replace(assignment_epoch) != Some(assignment_epoch))
+            .then_some(assignment_epoch)
     }
 
     /// Tells the followers that this leader stepped down because its replica failed. They still receive heartbeats from
@@ -686,7 +693,7 @@ impl Group {
             return None;
         };
         raft.deadline()
-            .filter(|_| self.id != GroupId::COORDINATOR && self.replicas.len() > 1)
+            .filter(|_| self.id != GroupId::METADATA && self.replicas.len() > 1)
     }
 
     /// Returns when the group next needs a tick.

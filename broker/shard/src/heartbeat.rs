@@ -157,7 +157,7 @@ impl HeartbeatMonitor {
         peers: impl IntoIterator<Item = NodeId>,
         now: Now,
     ) -> Self {
-        let mut pulse = Self {
+        let mut heartbeat = Self {
             own,
             shards,
             replicas_max: 0,
@@ -182,8 +182,8 @@ impl HeartbeatMonitor {
             topic_options: TopicOptions::default(),
         };
 
-        pulse.add_peers(peers);
-        pulse
+        heartbeat.add_peers(peers);
+        heartbeat
     }
 
     /// Announces that the process is about to stop, in a heartbeat that is due immediately.

@@ -225,7 +225,7 @@ impl Replica {
             .is_some_and(|image| self.group.wants_outdated_members(image));
 
         if !is_outdated
-            && let Some((voters, term, wish)) = self.group.pursue_membership(turn)
+            && let Some((voters, term, assignment_epoch)) = self.group.pursue_membership(turn)
             && let Some((id, index)) = self.kind.partition()
         {
             let report = ControllerCommand::SettlePartition {
@@ -234,7 +234,7 @@ impl Replica {
                 voters,
                 term,
                 end: self.group.tail.end_offset(),
-                assignment_epoch: wish,
+                assignment_epoch,
             };
             turn.effects.push(Effect::Report(Box::new(report)));
         }
@@ -248,14 +248,14 @@ impl Replica {
         self.with_kind(turn, GroupKind::end_turn);
 
         if feature_level >= MOVES_LEVEL
-            && let Some(wish) = self.group.take_corruption_report()
+            && let Some(assignment_epoch) = self.group.take_corruption_report()
             && let Some((id, index)) = self.kind.partition()
         {
             let report = RebuildStep {
                 id,
                 index,
                 node: self.group.node,
-                assignment_epoch: wish,
+                assignment_epoch,
                 fate: ReplicaFate::Damaged,
             };
 
@@ -783,7 +783,7 @@ mod tests {
     #[test]
     fn a_command_that_closes_the_group_is_answered() {
         let kind = GroupKind::Controller(Box::default());
-        let (replica, effects) = with_diverged_tail(GroupId::COORDINATOR, kind, |replica, turn| {
+        let (replica, effects) = with_diverged_tail(GroupId::METADATA, kind, |replica, turn| {
             replica.with_controller(turn, |controller, context| {
                 let command = ControllerCommand::AllocateProducerIds;
                 controller.handle_command(REQUEST, &command, Monotonic(1_000_000), context);

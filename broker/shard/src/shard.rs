@@ -145,7 +145,7 @@ impl Shard {
         self.found.extend(
             groups
                 .into_iter()
-                .filter(|group| *group != GroupId::COORDINATOR),
+                .filter(|group| *group != GroupId::METADATA),
         );
         self.followed = self.followed.max(followed);
     }
@@ -159,7 +159,7 @@ impl Shard {
 
     fn open_metadata_group<P>(&mut self, controller: Controller, effects: &mut Vec<Effect<P>>) {
         let log_config = Settings::of(&BTreeMap::new()).log_config();
-        let group = GroupId::COORDINATOR;
+        let group = GroupId::METADATA;
         let peers = self.config.peers.clone();
         let mut metadata_group = Group::new(group, self.config.node, peers, log_config);
         metadata_group.rejoin_term = self.config.joined.map(|joined| joined.term);
@@ -271,7 +271,7 @@ impl Shard {
             };
 
             replica.group.armed = None;
-            if is_busy && id != GroupId::COORDINATOR {
+            if is_busy && id != GroupId::METADATA {
                 self.acknowledgements
                     .postpone_resends(&mut replica.group, now.monotonic);
             }

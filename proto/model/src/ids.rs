@@ -164,7 +164,7 @@ name! {
 
 impl GroupId {
     /// The group that holds the cluster's metadata.
-    pub const COORDINATOR: Self = Self(0);
+    pub const METADATA: Self = Self(0);
 }
 
 /// The unique id of an entry within its Raft group (the Log Matching property).
@@ -242,7 +242,7 @@ pub struct Membership {
     pub outgoing: alloc::vec::Vec<NodeId>,
     /// The version number of the desired replica set that this membership was created for. The controller increments it
     /// with every reassignment, so it never decreases.
-    pub wish: u64,
+    pub assignment_epoch: u64,
     /// The witnesses: nodes that, while they are members, store no records and never lead. Sorted, and at most
     /// `VOTERS_MAX`. Requires feature level 7.
     pub witnesses: alloc::vec::Vec<NodeId>,

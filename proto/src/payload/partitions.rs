@@ -89,7 +89,7 @@ pub(super) fn put_placed(
     })?;
     writer.u64(partition.group.0);
     writer.u64(changes.settled.0);
-    writer.u64(changes.wish);
+    writer.u64(changes.assignment_epoch);
 
     let ReplicaChanges {
         first,
@@ -145,7 +145,7 @@ pub(super) fn put_placed(
 pub(super) fn get_placed(reader: &mut Reader<'_>) -> Result<PartitionRecord, PayloadError> {
     let group = GroupId(reader.u64()?);
     let settled = Term(reader.u64()?);
-    let wish = reader.u64()?;
+    let assignment_epoch = reader.u64()?;
     let mut nodes = || -> Result<Vec<NodeId>, PayloadError> {
         let count = reader.count(limits::BROKERS_MAX, size_of::<u32>())?;
         (0..count).map(|_| Ok(NodeId(reader.u32()?))).collect()
@@ -165,7 +165,7 @@ pub(super) fn get_placed(reader: &mut Reader<'_>) -> Result<PartitionRecord, Pay
         returning,
         former,
         settled,
-        wish,
+        assignment_epoch,
         recovery: None,
         witnesses: Vec::new(),
         setbacks: Vec::new(),

@@ -157,16 +157,18 @@ pub fn membership() -> impl Strategy<Value = Membership> {
         0..3_u64,
     );
 
-    parts.prop_map(|(voters, learners, outgoing, wish)| Membership {
-        wish,
-        learners: learners
-            .difference(&voters)
-            .map(|node| NodeId(*node))
-            .collect(),
-        voters: voters.into_iter().map(NodeId).collect(),
-        outgoing: outgoing.into_iter().map(NodeId).collect(),
-        witnesses: Vec::new(),
-    })
+    parts.prop_map(
+        |(voters, learners, outgoing, assignment_epoch)| Membership {
+            assignment_epoch,
+            learners: learners
+                .difference(&voters)
+                .map(|node| NodeId(*node))
+                .collect(),
+            voters: voters.into_iter().map(NodeId).collect(),
+            outgoing: outgoing.into_iter().map(NodeId).collect(),
+            witnesses: Vec::new(),
+        },
+    )
 }
 
 pub fn command() -> impl Strategy<Value = Command> {
@@ -290,7 +292,7 @@ fn placed() -> impl Strategy<Value = PartitionRecord> {
                 returning,
                 former,
                 settled,
-                wish: settled.0,
+                assignment_epoch: settled.0,
                 recovery: None,
                 setbacks,
                 witnesses: Vec::new(),

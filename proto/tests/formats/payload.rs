@@ -126,7 +126,7 @@ fn a_reassigned_partition_matches_the_layout() {
         returning: vec![NodeId(7), NodeId(2)],
         former: Vec::new(),
         settled: Term(9),
-        wish: 2,
+        assignment_epoch: 2,
         recovery: None,
         setbacks: Vec::new(),
         witnesses: Vec::new(),

@@ -213,24 +213,24 @@ pub enum Client {
 }
 
 impl Client {
-    /// Lets the client act because its timer has fired. The client adds its requests to `wishes`.
-    pub fn wake(&mut self, around: &mut ClientEnv<'_>, wishes: &mut ClientOutput) {
+    /// Lets the client act because its timer has fired. The client adds its requests to `output`.
+    pub fn wake(&mut self, around: &mut ClientEnv<'_>, output: &mut ClientOutput) {
         match self {
-            Self::Producer(producer) => producer.wake(around, wishes),
-            Self::Consumer(consumer) => consumer.wake(around, wishes),
-            Self::Admin(admin) => admin.wake(around, wishes),
-            Self::RecordDeleter(eraser) => eraser.wake(around, wishes),
-            Self::OffsetProber(inquirer) => inquirer.wake(around, wishes),
-            Self::TopicAdmin(meddler) => meddler.wake(around, wishes),
-            Self::Reassigner(mover) => mover.wake(around, wishes),
-            Self::Registrar(registrar) => registrar.wake(around, wishes),
-            Self::Operator(replacer) => replacer.wake(around, wishes),
-            Self::Member(member) => member.wake(around, wishes),
-            Self::TableUser(user) => user.wake(around, wishes),
-            Self::CounterUser(user) => user.wake(around, wishes),
-            Self::RedisUser(user) => user.wake(around, wishes),
-            Self::ShareConsumer(consumer) => consumer.wake(around, wishes),
-            Self::TransactionalApp(app) => app.wake(around, wishes),
+            Self::Producer(producer) => producer.wake(around, output),
+            Self::Consumer(consumer) => consumer.wake(around, output),
+            Self::Admin(admin) => admin.wake(around, output),
+            Self::RecordDeleter(eraser) => eraser.wake(around, output),
+            Self::OffsetProber(inquirer) => inquirer.wake(around, output),
+            Self::TopicAdmin(meddler) => meddler.wake(around, output),
+            Self::Reassigner(mover) => mover.wake(around, output),
+            Self::Registrar(registrar) => registrar.wake(around, output),
+            Self::Operator(replacer) => replacer.wake(around, output),
+            Self::Member(member) => member.wake(around, output),
+            Self::TableUser(user) => user.wake(around, output),
+            Self::CounterUser(user) => user.wake(around, output),
+            Self::RedisUser(user) => user.wake(around, output),
+            Self::ShareConsumer(consumer) => consumer.wake(around, output),
+            Self::TransactionalApp(app) => app.wake(around, output),
         }
     }
 
@@ -240,19 +240,19 @@ impl Client {
         tag: u64,
         response: Option<Response>,
         around: &mut ClientEnv<'_>,
-        wishes: &mut ClientOutput,
+        output: &mut ClientOutput,
     ) {
         if let Self::TransactionalApp(app) = self {
-            return app.on_response(tag, response.as_ref(), around, wishes);
+            return app.on_response(tag, response.as_ref(), around, output);
         }
         if let Self::CounterUser(user) = self {
-            return user.on_response(tag, response, around, wishes);
+            return user.on_response(tag, response, around, output);
         }
         if let Self::RedisUser(user) = self {
-            return user.on_response(tag, response, around, wishes);
+            return user.on_response(tag, response, around, output);
         }
         if let Self::ShareConsumer(consumer) = self {
-            return consumer.on_response(tag, response, around, wishes);
+            return consumer.on_response(tag, response, around, output);
         }
 
         let (reply, answer, of_table) = match response {
@@ -273,17 +273,17 @@ impl Client {
             | Self::RedisUser(_)
             | Self::ShareConsumer(_)
             | Self::CounterUser(_) => {}
-            Self::TableUser(user) => user.on_response(tag, of_table, around, wishes),
-            Self::Member(member) => member.on_response(tag, answer, around, wishes),
-            Self::Producer(producer) => producer.on_response(tag, reply, around, wishes),
-            Self::Consumer(consumer) => consumer.on_response(tag, reply, around, wishes),
-            Self::Admin(admin) => admin.on_response(tag, reply, around, wishes),
+            Self::TableUser(user) => user.on_response(tag, of_table, around, output),
+            Self::Member(member) => member.on_response(tag, answer, around, output),
+            Self::Producer(producer) => producer.on_response(tag, reply, around, output),
+            Self::Consumer(consumer) => consumer.on_response(tag, reply, around, output),
+            Self::Admin(admin) => admin.on_response(tag, reply, around, output),
             Self::RecordDeleter(eraser) => eraser.on_response(reply),
             Self::OffsetProber(inquirer) => inquirer.on_response(reply),
-            Self::TopicAdmin(meddler) => meddler.on_response(tag, reply, around, wishes),
-            Self::Reassigner(mover) => mover.on_response(reply, around, wishes),
-            Self::Registrar(registrar) => registrar.on_response(tag, reply, around, wishes),
-            Self::Operator(replacer) => replacer.on_response(tag, reply, around, wishes),
+            Self::TopicAdmin(meddler) => meddler.on_response(tag, reply, around, output),
+            Self::Reassigner(mover) => mover.on_response(reply, around, output),
+            Self::Registrar(registrar) => registrar.on_response(tag, reply, around, output),
+            Self::Operator(replacer) => replacer.on_response(tag, reply, around, output),
         }
     }
 }

@@ -270,7 +270,7 @@ impl Node {
         shard_dirs::check(&self.disk, &dir, plan.shards as usize)
             .map_err(|error| error.to_string())?;
         let mut promised = Vec::new();
-        let mut pulse = None;
+        let mut heartbeat = None;
         let mut shards = Vec::new();
         let mut effects = Vec::new();
 
@@ -326,7 +326,7 @@ impl Node {
                 defaults: TopicDefaults::default(),
             };
 
-            pulse.get_or_insert_with(|| new_monitor(&config, self.clocks_since(now, now)));
+            heartbeat.get_or_insert_with(|| new_monitor(&config, self.clocks_since(now, now)));
             let found = executor
                 .groups_found()
                 .map_err(|error| format!("the logs' directory: {error}"))?;
@@ -340,7 +340,7 @@ impl Node {
             shards.push(ShardRunner::new(shard, executor));
         }
 
-        let pulse = pulse.expect("at least one shard");
+        let heartbeat = heartbeat.expect("at least one shard");
         let heard = BTreeMap::new();
         let synced = None;
         let beat_at = None;
@@ -351,7 +351,7 @@ impl Node {
             life,
             boot,
             born,
-            heartbeat: pulse,
+            heartbeat,
             heartbeat_at: beat_at,
             metadata_closed,
             shards,

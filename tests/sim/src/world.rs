@@ -588,7 +588,7 @@ impl World {
                 };
                 self.judge.fact(&Fact::Failed {
                     life,
-                    group: GroupId::COORDINATOR,
+                    group: GroupId::METADATA,
                     reason: &reason,
                 });
             }

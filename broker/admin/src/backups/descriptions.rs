@@ -23,7 +23,7 @@ impl Admin {
     pub fn backup_summary(&self) -> BoxFuture<'_, Result<Option<BackupSummary>, OperationError>> {
         Box::pin(
             self.backups
-                .ask_leader::<Option<BackupSummary>>(GroupId::COORDINATOR, BackupInquiry::Summary),
+                .ask_leader::<Option<BackupSummary>>(GroupId::METADATA, BackupInquiry::Summary),
         )
     }
 }

@@ -113,7 +113,7 @@ impl Backups {
 
     /// Updates the controller's warnings. If that fails, its next backup or clean-up does.
     async fn announce_marks(&self) {
-        let announced = self.ask_leader::<()>(GroupId::COORDINATOR, BackupInquiry::MarksChanged);
+        let announced = self.ask_leader::<()>(GroupId::METADATA, BackupInquiry::MarksChanged);
         let _ = Box::pin(announced).await;
     }
 }

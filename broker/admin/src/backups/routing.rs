@@ -41,7 +41,7 @@ impl Backups {
         let attempt = || async {
             match self.forwarder.live_leader(group) {
                 Some(node) => self.ask::<T>(node, inquiry.clone()).await,
-                None if group == GroupId::COORDINATOR => Err(Interruption::Deposed.into()),
+                None if group == GroupId::METADATA => Err(Interruption::Deposed.into()),
                 None => Err(self.no_leader(group)),
             }
         };
@@ -57,7 +57,7 @@ impl Backups {
     ) -> Result<T, OperationError> {
         self.shared_destination()?;
 
-        let answer: Packed = self.ask_leader(GroupId::COORDINATOR, inquiry).await?;
+        let answer: Packed = self.ask_leader(GroupId::METADATA, inquiry).await?;
         Ok(answer.message().ok_or(InquiryError::Unsupported)?)
     }
 

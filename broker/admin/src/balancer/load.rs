@@ -126,7 +126,7 @@ impl BalancerService {
         };
         let replicas = logs
             .into_iter()
-            .filter(|(group, _)| *group != GroupId::COORDINATOR)
+            .filter(|(group, _)| *group != GroupId::METADATA)
             .map(replica)
             .collect();
 

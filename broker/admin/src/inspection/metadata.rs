@@ -39,7 +39,7 @@ pub fn cluster(broker: &Broker, topics: Vec<TopicInfo>) -> MetadataReply {
         }
     });
 
-    let controller = broker.view.leader(GroupId::COORDINATOR);
+    let controller = broker.view.leader(GroupId::METADATA);
     let cluster_id = image.cluster.as_ref().map(|(id, _)| id.to_string());
     MetadataReply {
         cluster_id: cluster_id.unwrap_or_default(),
@@ -76,7 +76,10 @@ pub fn topic(broker: &Broker, topic: &TopicImage) -> TopicInfo {
             leader_node: leader.map(|node| node.0),
             term: known.map_or(0, |group| group.term.0),
             in_sync: in_sync.into_iter().map(|node| node.0).collect(),
-            change: record.changes.as_ref().map_or(0, |changes| changes.wish),
+            change: record
+                .changes
+                .as_ref()
+                .map_or(0, |changes| changes.assignment_epoch),
             witnesses: record.witnesses().iter().map(|node| node.0).collect(),
             pinned: topic.pinned.contains(&PartitionIndex(partition)),
             destination: record

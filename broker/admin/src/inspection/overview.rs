@@ -136,11 +136,11 @@ impl Inspection {
         topics: &[&Arc<TopicImage>],
         seen: &mut usize,
     ) -> PartitionCounts {
-        let outlook = self.broker.liveness.snapshot();
+        let liveness = self.broker.liveness.snapshot();
         let mut counts = PartitionCounts::default();
         for topic in topics {
             for record in &topic.partitions {
-                let (leader, in_sync) = self.broker.liveness.leader_and_in_sync(&outlook, record);
+                let (leader, in_sync) = self.broker.liveness.leader_and_in_sync(&liveness, record);
                 counts.under_replicated +=
                     usize::from(in_sync.len() < record.replicas.len() + record.awaited().count());
                 counts.leaderless += usize::from(leader.is_none());

@@ -94,13 +94,13 @@ impl Metrics {
 
     fn gather_cluster(&self, found: &mut SampleSet) {
         let image = self.broker.view.image();
-        let outlook = self.broker.liveness.snapshot();
+        let liveness = self.broker.liveness.snapshot();
         found.by("raftline_build_info", env!("CARGO_PKG_VERSION"), 1);
 
         let up = image
             .brokers
             .keys()
-            .filter(|node| outlook.is_up(**node))
+            .filter(|node| liveness.is_up(**node))
             .count();
         found.by("raftline_brokers", "up", up as u64);
         found.by(
@@ -112,7 +112,7 @@ impl Metrics {
         let leads = self
             .broker
             .view
-            .leader(GroupId::COORDINATOR)
+            .leader(GroupId::METADATA)
             .is_some_and(|known| known.role == Role::Leader);
         found.set("raftline_coordinator_leader", leads.into());
         found.set("raftline_ready", self.health.not_ready().is_empty().into());
@@ -225,26 +225,26 @@ impl Metrics {
     fn gather_requests(&self, found: &mut SampleSet) {
         let mut by_work: BTreeMap<[&str; 2], DistributionSnapshot> = BTreeMap::new();
         for counts in self.broker.admission.metrics.apis.iter() {
-            let door = API_LABELS[counts.api_index];
+            let api_label = API_LABELS[counts.api_index];
             let times = counts.times.snapshot();
             let work = WORKS
                 .iter()
                 .find(|(work, _)| *work == counts.work)
                 .map_or("", |(_, name)| name);
             by_work
-                .entry([door, work])
+                .entry([api_label, work])
                 .and_modify(|sum| sum.merge(&times))
                 .or_insert_with(|| times.clone());
 
             found.put(
                 "raftline_api_duration_seconds",
-                &[door, counts.api],
+                &[api_label, counts.api],
                 SampleValue::Times(times),
             );
 
             found.put(
                 "raftline_api_errors",
-                &[door, counts.api],
+                &[api_label, counts.api],
                 SampleValue::Whole(counts.errors.get()),
             );
         }
@@ -257,14 +257,14 @@ impl Metrics {
             );
         }
 
-        for (door, denied) in API_LABELS.iter().zip(&self.broker.admission.metrics.denied) {
-            found.by("raftline_requests_denied", door, denied.get());
+        for (api_label, denied) in API_LABELS.iter().zip(&self.broker.admission.metrics.denied) {
+            found.by("raftline_requests_denied", api_label, denied.get());
         }
 
-        for (door, places) in self.broker.slots.by_api() {
-            found.by("raftline_connections", door, places.taken() as u64);
-            found.by("raftline_connections_max", door, places.count() as u64);
-            found.by("raftline_connections_refused", door, places.refused());
+        for (api_label, places) in self.broker.slots.by_api() {
+            found.by("raftline_connections", api_label, places.taken() as u64);
+            found.by("raftline_connections_max", api_label, places.count() as u64);
+            found.by("raftline_connections_refused", api_label, places.refused());
         }
     }
 

@@ -10,7 +10,7 @@ use std::cmp::Reverse;
 impl Metrics {
     pub(super) async fn gather_partitions(&self, found: &mut SampleSet) {
         let image = self.broker.view.image();
-        let outlook = self.broker.liveness.snapshot();
+        let liveness = self.broker.liveness.snapshot();
         let own = self.broker.identity.node();
         let mut topics = Vec::with_capacity(image.topics.len());
         let mut partitions = 0;
@@ -30,12 +30,12 @@ impl Metrics {
                     .view
                     .leader(record.group)
                     .and_then(|known| known.leader);
-                let leader = leader.filter(|leader| outlook.is_up(*leader));
+                let leader = leader.filter(|leader| liveness.is_up(*leader));
                 leaderless += u64::from(leader.is_none());
 
                 if leader == Some(own) {
                     led += 1;
-                    let in_sync = outlook
+                    let in_sync = liveness
                         .replicas(&self.broker.view, record, leader)
                         .in_sync
                         .len();

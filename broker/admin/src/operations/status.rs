@@ -253,7 +253,7 @@ fn alarm(names: &GroupNames<'_>, group: GroupId, text: String) -> AlarmStatus {
 /// Names every Raft group that has a replica on broker `own`.
 fn names(image: &MetadataImage, own: NodeId) -> GroupNames<'_> {
     let mut names = BTreeMap::new();
-    names.insert(GroupId::COORDINATOR, ("", 0));
+    names.insert(GroupId::METADATA, ("", 0));
     for topic in image.topics.iter() {
         for (partition, index) in topic.partitions.iter().zip(0..) {
             if partition.replicas.contains(&own) {

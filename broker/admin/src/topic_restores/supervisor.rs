@@ -119,7 +119,7 @@ impl TopicRestores {
         let mut assignments = BTreeMap::new();
         for job in jobs.values() {
             let is_restoring = job.topic.is_linked();
-            let completion = is_restoring.then_some((None, GroupId::COORDINATOR));
+            let completion = is_restoring.then_some((None, GroupId::METADATA));
             let copies = (0..)
                 .zip(&job.topic.partitions)
                 .take(job.restore.offsets.len())

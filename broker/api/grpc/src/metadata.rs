@@ -27,7 +27,7 @@ pub(crate) async fn metadata(
 ) -> Result<MetadataReply, Status> {
     broker.view.current().await;
     let freshness =
-        await_consistency(broker, GroupId::COORDINATOR, request.consistency).await.map_err(|_| {
+        await_consistency(broker, GroupId::METADATA, request.consistency).await.map_err(|_| {
             Status::unavailable(
                 "this broker could not confirm with the metadata quorum that its metadata is current. Try \
      again or use another broker. To accept metadata that may be stale, request CONSISTENCY_LOCAL",

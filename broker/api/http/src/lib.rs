@@ -51,7 +51,7 @@ use write_timeout::WriteTimeout;
 pub fn serve(
     mut incoming: Incoming,
     admin: Arc<Admin>,
-    signposts: Arc<ListenerHints>,
+    hints: Arc<ListenerHints>,
     closes: CancellationToken,
 ) -> BoxFuture<'static, ()> {
     Box::pin(async move {
@@ -74,7 +74,7 @@ pub fn serve(
                     Arc::clone(&admin.broker),
                     connection,
                     router.clone(),
-                    Arc::clone(&signposts),
+                    Arc::clone(&hints),
                     closes.clone(),
                 )
                 .boxed(),
@@ -100,7 +100,7 @@ async fn serve_connection(
     broker: Arc<Broker>,
     mut connection: Connection,
     router: Router,
-    signposts: Arc<ListenerHints>,
+    hints: Arc<ListenerHints>,
     closes: CancellationToken,
 ) {
     let from = connection.peer();
@@ -126,10 +126,10 @@ async fn serve_connection(
     // The client sent nothing in time, or disconnected.
     let Ok(Ok(caller)) = caller else { return };
 
-    if let Some(why) = signposts.at_http(caller)
+    if let Some(why) = hints.at_http(caller)
         && (caller != ClientProtocol::Tls || broker.security.config.http.tls == TlsMode::Off)
     {
-        signposts.warn_at_http(from, &why);
+        hints.warn_at_http(from, &why);
         if caller == ClientProtocol::Grpc {
             let explain = async {
                 connection.write_all(&go_away(&why)).await?;

@@ -81,7 +81,7 @@ pub fn serve(
     (listeners, places): (Vec<KafkaSocket>, Arc<ConnectionSlots>),
     broker: Arc<Broker>,
     groups: Arc<GroupCoordinators>,
-    signposts: Arc<ListenerHints>,
+    hints: Arc<ListenerHints>,
     stop: CancellationToken,
 ) -> BoxFuture<'static, ()> {
     Box::pin(async move {
@@ -123,7 +123,7 @@ pub fn serve(
                 connections: Arc::clone(&connections),
                 log_limit: Arc::clone(&closes),
                 transactional: Arc::clone(&transactional),
-                hints: Arc::clone(&signposts),
+                hints: Arc::clone(&hints),
                 pattern_compiler: Arc::clone(&pattern_compiler),
                 stop: stop.clone(),
             });

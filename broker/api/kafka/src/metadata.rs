@@ -159,9 +159,9 @@ pub(crate) async fn describe_cluster(
             .with_error_message(Some(text(why)));
     }
 
-    let outlook = listener.broker.liveness.snapshot();
+    let liveness = listener.broker.liveness.snapshot();
     let brokers = registered_endpoints(listener).filter_map(|(node, endpoint)| {
-        let is_fenced = !outlook.is_advertised(node);
+        let is_fenced = !liveness.is_advertised(node);
         let broker = DescribeClusterBroker::default()
             .with_broker_id(BrokerId(endpoint.id))
             .with_host(endpoint.host)
@@ -268,12 +268,12 @@ fn refused(name: Option<TopicName>, error: ErrorCode) -> MetadataResponseTopic {
 
 fn describe(listener: &ListenerState, version: i16, topic: &TopicImage) -> MetadataResponseTopic {
     let partitions = topic.partitions.iter().zip(0..);
-    let outlook = listener.broker.liveness.snapshot();
+    let liveness = listener.broker.liveness.snapshot();
     let found: Vec<i32> = registered_endpoints(listener)
         .map(|(_, endpoint)| endpoint.id)
         .collect();
     let partitions = partitions.map(|(record, index)| {
-        let told = partition(listener, &outlook, record, index);
+        let told = partition(listener, &liveness, record, index);
         if told.leader_id.0 < 0 || found.contains(&told.leader_id.0) {
             return told;
         }
@@ -298,19 +298,19 @@ fn describe(listener: &ListenerState, version: i16, topic: &TopicImage) -> Metad
 
 pub(crate) fn partition(
     listener: &ListenerState,
-    outlook: &LivenessSnapshot,
+    liveness: &LivenessSnapshot,
     record: &PartitionRecord,
     index: i32,
 ) -> MetadataResponsePartition {
-    let leader = leader_by(listener, outlook, record);
+    let leader = leader_by(listener, liveness, record);
     let leads = |node: &NodeId| node_id(*node) == leader.id;
     let leading = record.replicas.iter().copied().find(leads);
     let ReplicaSets {
         mut in_sync,
         offline,
-    } = outlook.replicas(&listener.broker.view, record, leading);
+    } = liveness.replicas(&listener.broker.view, record, leading);
 
-    if outlook.has_unreachable_majority(&record.replicas) {
+    if liveness.has_unreachable_majority(&record.replicas) {
         // The leader is unreachable from here, so the reachable replicas cannot be in sync with it.
         in_sync.retain(leads);
     }
@@ -410,10 +410,10 @@ pub(crate) fn leader_hint(listener: &ListenerState, record: &PartitionRecord) ->
 
 fn leader_by(
     listener: &ListenerState,
-    outlook: &LivenessSnapshot,
+    liveness: &LivenessSnapshot,
     record: &PartitionRecord,
 ) -> Leader {
-    let (leader, term) = listener.broker.liveness.advertised_leader(outlook, record);
+    let (leader, term) = listener.broker.liveness.advertised_leader(liveness, record);
     // Epoch 0 precedes every leader, so a client that knows a later epoch keeps it. An epoch of -1 would make the
     // client forget it (Java's `Metadata.updateLatestMetadata`).
     Leader {
@@ -425,9 +425,9 @@ fn leader_by(
 /// Returns the endpoints to advertise to clients: those of every broker that is not fenced and has a listener with this
 /// listener's name.
 pub(crate) fn endpoints(listener: &ListenerState) -> impl Iterator<Item = NodeEndpoint> {
-    let outlook = listener.broker.liveness.snapshot();
+    let liveness = listener.broker.liveness.snapshot();
     let all = registered_endpoints(listener);
-    all.filter(move |(node, _)| outlook.is_advertised(*node))
+    all.filter(move |(node, _)| liveness.is_advertised(*node))
         .map(|(_, endpoint)| endpoint)
 }
 
@@ -461,7 +461,7 @@ fn controller(listener: &ListenerState) -> i32 {
     let known = listener
         .broker
         .view
-        .leader(GroupId::COORDINATOR)
+        .leader(GroupId::METADATA)
         .and_then(|group| group.leader);
     node_id(
         known

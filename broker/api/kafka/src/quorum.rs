@@ -96,8 +96,7 @@ async fn metadata_partition(
             "this broker cannot reach a controller: try again".to_owned(),
         )
     };
-    let Some(ReplicaReport::Open(own)) =
-        broker.replicas.reports(&[GroupId::COORDINATOR]).await.pop()
+    let Some(ReplicaReport::Open(own)) = broker.replicas.reports(&[GroupId::METADATA]).await.pop()
     else {
         return Err(no_leader());
     };
@@ -106,7 +105,7 @@ async fn metadata_partition(
     let voters = &own.membership.voters;
     let learners = &own.membership.learners;
     let members: Vec<NodeId> = voters.iter().chain(learners.iter()).copied().collect();
-    let inquiry = Inquiry::Replicas(vec![GroupId::COORDINATOR.0]);
+    let inquiry = Inquiry::Replicas(vec![GroupId::METADATA.0]);
     let answers = broker
         .forwarder
         .inquire_all::<Vec<Option<ReplicaLogState>>>(members, &inquiry)

@@ -109,7 +109,7 @@ pub(crate) async fn describe(
     )
     .await;
 
-    let outlook = listener.broker.liveness.snapshot();
+    let liveness = listener.broker.liveness.snapshot();
     answer.topics.extend(page.into_iter().map(|(topic, range)| {
         let partitions = (0..)
             .zip(&topic.partitions)
@@ -128,7 +128,7 @@ pub(crate) async fn describe(
             )
             .with_partitions(
                 partitions
-                    .map(|(index, record)| partition(listener, &outlook, record, index))
+                    .map(|(index, record)| partition(listener, &liveness, record, index))
                     .collect(),
             )
     }));
@@ -140,11 +140,11 @@ pub(crate) async fn describe(
 /// empty, because Raft elects the leader by majority and needs no such list.
 fn partition(
     listener: &ListenerState,
-    outlook: &LivenessSnapshot,
+    liveness: &LivenessSnapshot,
     record: &PartitionRecord,
     index: i32,
 ) -> Partition {
-    let told = metadata::partition(listener, outlook, record, index);
+    let told = metadata::partition(listener, liveness, record, index);
     Partition::default()
         .with_partition_index(index)
         .with_leader_id(told.leader_id)

@@ -61,9 +61,9 @@ impl Incoming {
 
     /// Closes connections that do not start with the HTTP/2 preface, and logs which protocol they spoke.
     #[must_use]
-    pub fn for_grpc_only(self, signposts: Arc<ListenerHints>) -> Self {
+    pub fn for_grpc_only(self, hints: Arc<ListenerHints>) -> Self {
         Self {
-            grpc_only: Some(signposts),
+            grpc_only: Some(hints),
             ..self
         }
     }
@@ -111,10 +111,10 @@ impl Incoming {
                 action is needed.");
         }
 
-        let preface = self.grpc_only.clone().map(|signposts| Preface {
-            hints: signposts,
-            seen: 0,
-        });
+        let preface = self
+            .grpc_only
+            .clone()
+            .map(|hints| Preface { hints, seen: 0 });
 
         Some(Connection {
             stream,

@@ -189,7 +189,7 @@ impl Engine {
             .unzip();
         let shards = Shards::new(senders);
         let view = Arc::new(NodeView::default());
-        let (pulse, pulse_inbox) = heartbeat::channel();
+        let (heartbeat, heartbeat_inbox) = heartbeat::channel();
         let busy = Arc::new(ShardActivity::new(configs.len()));
 
         let pool = {
@@ -261,7 +261,7 @@ impl Engine {
 
         let preallocator = {
             let shards = shards.clone();
-            let pulse = pulse.clone();
+            let heartbeat = heartbeat.clone();
             let kept_in = data_dir.clone();
             Preallocator::start(
                 disk.clone(),
@@ -305,7 +305,7 @@ impl Engine {
                                 the broker may be unable to restart if the disk fills up: check the disk");
                             }
 
-                            pulse.send(HeartbeatEvent::Full(space != DiskSpace::Enough));
+                            heartbeat.send(HeartbeatEvent::Full(space != DiskSpace::Enough));
 
                             // Node-level broadcasts are never rejected: see `Shards::submit`.
                             let _ = shards.submit(Event::DiskSpace(space));
@@ -356,11 +356,11 @@ impl Engine {
             });
         }
 
-        let pulse_thread = HeartbeatThread {
+        let heartbeat_thread = HeartbeatThread {
             own,
             logged_condition: Condition::default(),
             heartbeat: new_heartbeat(&configs, capacity.replicas, clock, clock_doubt),
-            inbox: pulse_inbox,
+            inbox: heartbeat_inbox,
             clock,
             busy: Arc::clone(&busy),
             recorded: recorded.clone(),
@@ -368,7 +368,7 @@ impl Engine {
             view: Arc::clone(&view),
             peers: peers(configs.len()),
         };
-        let pulse_thread = pulse_thread.spawn()?;
+        let heartbeat_thread = heartbeat_thread.spawn()?;
         let disk_probe = DiskProbe::start(&data_dir, Arc::clone(&busy), clock, Arc::clone(&view))?;
         let mut threads = Vec::with_capacity(configs.len());
 
@@ -408,7 +408,7 @@ impl Engine {
                 allocations: preallocator.allocations(),
                 drained: drained_sender.clone(),
                 busy: Arc::clone(&busy),
-                heartbeat: pulse.clone(),
+                heartbeat: heartbeat.clone(),
                 recorded: recorded.clone(),
                 descriptors: Arc::clone(&descriptors),
             };
@@ -427,8 +427,8 @@ impl Engine {
             shards,
             view,
             threads,
-            heartbeat: pulse,
-            heartbeat_thread: pulse_thread,
+            heartbeat,
+            heartbeat_thread,
             pool,
             openers,
             readers,
@@ -583,12 +583,13 @@ fn new_heartbeat(
 ) -> HeartbeatMonitor {
     let first = shards.first().expect("a broker has at least one shard");
     let peers = first.peers.iter().copied();
-    let pulse = HeartbeatMonitor::new(first.node, first.shards, first.timings, peers, clock.now())
-        .with_replicas_max(replicas_max)
-        .with_topic_options(first.topic_options);
+    let heartbeat =
+        HeartbeatMonitor::new(first.node, first.shards, first.timings, peers, clock.now())
+            .with_replicas_max(replicas_max)
+            .with_topic_options(first.topic_options);
     match clock_doubt {
-        Some(found) => pulse.with_clock_doubt(found),
-        None => pulse,
+        Some(found) => heartbeat.with_clock_doubt(found),
+        None => heartbeat,
     }
 }
 

@@ -261,7 +261,7 @@ impl NodeView {
     /// Returns true if this broker's replica of the metadata is offline, so that it receives no more changes through
     /// Raft.
     pub fn is_metadata_frozen(&self) -> bool {
-        self.failures.read().contains_key(&GroupId::COORDINATOR)
+        self.failures.read().contains_key(&GroupId::METADATA)
     }
 
     /// Returns the Raft groups whose replica on this broker is offline after a failure.
@@ -393,7 +393,7 @@ impl NodeView {
         };
 
         let image = self.image();
-        let mut names = HashMap::from([(GroupId::COORDINATOR, unnamed(GroupId::COORDINATOR))]);
+        let mut names = HashMap::from([(GroupId::METADATA, unnamed(GroupId::METADATA))]);
         for topic in image.topics.iter() {
             for (partition, at) in topic.partitions.iter().zip(0..) {
                 if leaders.contains_key(&partition.group) {
@@ -615,7 +615,7 @@ impl NodeView {
 /// Returns the name of a group that is not a partition of any current topic.
 fn unnamed(group: GroupId) -> String {
     match group {
-        GroupId::COORDINATOR => "the metadata log".to_owned(),
+        GroupId::METADATA => "the metadata log".to_owned(),
         group => format!("Raft group {group}"),
     }
 }

@@ -185,7 +185,7 @@ impl<D: Disk> FileQueue<D> {
     /// Schedules a check for sealed segments that lack a footer, the index that lets startup skip scanning them. The
     /// metadata log needs no footers, because startup reads all of it anyway.
     pub(crate) fn check_footers(&mut self, group: GroupId) {
-        if group != GroupId::COORDINATOR {
+        if group != GroupId::METADATA {
             self.footers_due.insert(group);
         }
     }

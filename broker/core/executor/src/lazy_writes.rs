@@ -56,7 +56,7 @@ impl LazyWritePolicy {
     /// Returns the limits of the group's tail, or `None` if its entries must be written now. The metadata log is always
     /// written at once, because it is small and offline recovery depends on it.
     pub(crate) fn limits_for(&self, group: GroupId) -> Option<&TailLimits> {
-        let is_lazy = self.is_allowed && !self.is_disk_low && group != GroupId::COORDINATOR;
+        let is_lazy = self.is_allowed && !self.is_disk_low && group != GroupId::METADATA;
         self.limits
             .as_ref()
             .filter(|_| is_lazy && !self.eager.contains(&group))

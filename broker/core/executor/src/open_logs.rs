@@ -258,7 +258,7 @@ impl<D: Disk> OpenLogs<D> {
             Err(AppendError { last, source }) => {
                 shortages.missing.descriptors |= is_out_of_descriptors(&source);
                 shortages.missing.disk_space |=
-                    group == GroupId::COORDINATOR && source.kind() == io::ErrorKind::StorageFull;
+                    group == GroupId::METADATA && source.kind() == io::ErrorKind::StorageFull;
 
                 // Log only the first failure, because a leader retries several times a second.
                 if !std::mem::replace(&mut open.full, true) {

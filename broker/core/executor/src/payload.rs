@@ -33,7 +33,7 @@ impl Payload {
 /// A message to another broker.
 #[derive(Clone, Debug)]
 pub struct PeerMessage {
-    /// The Raft group that the message concerns, or [`GroupId::COORDINATOR`] if the message concerns the whole broker.
+    /// The Raft group that the message concerns, or [`GroupId::METADATA`] if the message concerns the whole broker.
     pub group: GroupId,
     /// The content of the message.
     pub body: PeerBody,

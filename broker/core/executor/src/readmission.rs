@@ -391,7 +391,7 @@ impl Readmission<'_> {
         let mut groups: BTreeMap<GroupId, GroupState> = states.collect_map();
 
         if shard == 0 && *unknown == Unknown::Groups {
-            let term = survey.highest(GroupId::COORDINATOR).next();
+            let term = survey.highest(GroupId::METADATA).next();
             let hard_state = HardState {
                 term,
                 voted_for: None,
@@ -399,7 +399,7 @@ impl Readmission<'_> {
             };
 
             groups.insert(
-                GroupId::COORDINATOR,
+                GroupId::METADATA,
                 GroupState {
                     hard_state,
                     ..GroupState::default()

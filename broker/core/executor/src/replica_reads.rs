@@ -484,7 +484,7 @@ fn send<D: Disk>(
 ) -> SendOutcome {
     // Metadata messages are never delayed, because clients wait for all brokers to apply a change.
     if urgency == Urgency::Unhurried
-        && message.group != GroupId::COORDINATOR
+        && message.group != GroupId::METADATA
         && message.entry_bytes() <= limits::UNHURRIED_BYTES_MAX
     {
         outside.send_unhurried(to, message)

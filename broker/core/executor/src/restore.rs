@@ -249,7 +249,7 @@ impl Restore {
                 corrupt_copies: metadata_passed_over,
                 ..
             },
-        ) = best_log(backups, GroupId::COORDINATOR, &[]).ok_or(RestoreError::NoMetadata)?;
+        ) = best_log(backups, GroupId::METADATA, &[]).ok_or(RestoreError::NoMetadata)?;
         let old = read_image(&log);
         let Some((old, (_, cluster_name))) = old.clone().zip(old.and_then(|old| old.cluster))
         else {
@@ -414,7 +414,7 @@ impl Restore {
         };
 
         // Start the log as if all entries before the snapshot had been trimmed.
-        let mut metadata = open(GroupId::COORDINATOR, Position::ZERO)?;
+        let mut metadata = open(GroupId::METADATA, Position::ZERO)?;
         metadata
             .reset(EntryId::new(Term(1), Index(1)), Offset::ZERO, None)
             .map_err(io::Error::other)?;
@@ -422,7 +422,7 @@ impl Restore {
         let snapshot = snapshots::parts(&self.image)
             .into_iter()
             .map(EntryBody::Snapshot);
-        let mut states = [(GroupId::COORDINATOR, commit(metadata, Term(1), snapshot)?)]
+        let mut states = [(GroupId::METADATA, commit(metadata, Term(1), snapshot)?)]
             .into_iter()
             .collect_map();
 
@@ -466,7 +466,7 @@ impl Restore {
             }
 
             let members = EntryBody::Membership(Membership {
-                wish: changes.wish,
+                assignment_epoch: changes.assignment_epoch,
                 ..Membership::of_voters(record.replicas.clone())
             });
 
@@ -579,7 +579,7 @@ fn placed(
         Some(source) => ReplicaChanges {
             first: old.first().to_vec(),
             settled: source.last.term.next(),
-            wish: 1,
+            assignment_epoch: 1,
             setbacks: old.setbacks().to_vec(),
             ..ReplicaChanges::default()
         },
@@ -615,7 +615,7 @@ fn skip_lost_terms(restored: &mut PartitionRecord, old: &PartitionRecord) {
     }
 
     // Even a partition without a backup now gets a log, which starts with this assignment.
-    changes.wish = 1;
+    changes.assignment_epoch = 1;
 }
 
 /// Returns the `nodes` that had the topic's state machine. Returns all of them if none had it, so that the log is kept.

@@ -173,5 +173,5 @@ fn claim_space<D: Disk>(
         return true;
     }
 
-    bytes > space.lap_bytes || open.log.group() == GroupId::COORDINATOR
+    bytes > space.lap_bytes || open.log.group() == GroupId::METADATA
 }

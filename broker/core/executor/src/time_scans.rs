@@ -18,7 +18,7 @@ impl TimeScans {
     pub(crate) fn new() -> Self {
         Self {
             waiting: GroupMap::default(),
-            last_scanned: GroupId::COORDINATOR,
+            last_scanned: GroupId::METADATA,
         }
     }
 

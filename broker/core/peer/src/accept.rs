@@ -93,7 +93,7 @@ impl PeerService {
     pub(crate) fn new(
         shared: Arc<SharedPeers>,
         shards: Shards,
-        pulse: HeartbeatSender,
+        heartbeat: HeartbeatSender,
         view: Arc<NodeView>,
         clock: Clock,
         stop: CancellationToken,
@@ -107,7 +107,7 @@ impl PeerService {
         Self {
             shared,
             shards,
-            heartbeat: pulse,
+            heartbeat,
             view,
             clock,
             controller: coordinator,

@@ -195,20 +195,20 @@ pub(crate) fn encode_command(
             voters,
             term,
             end,
-            assignment_epoch: wish,
+            assignment_epoch,
         } => Command::SettlePartition(pb::SettlePartition {
             id: id_bytes(id),
             partition: index.0,
             voters: numbers(voters),
             term: term.0,
-            wish,
+            assignment_epoch,
             end_offset: end.0,
         }),
         ControllerCommand::ReportReplica(report) => Command::ReportReplica(pb::ReportReplica {
             id: id_bytes(report.id),
             partition: report.index.0,
             node: report.node.0,
-            wish: report.assignment_epoch,
+            assignment_epoch: report.assignment_epoch,
             is_gone: report.fate == ReplicaFate::Gone,
             is_outdated: report.fate == ReplicaFate::Outdated,
         }),
@@ -217,13 +217,13 @@ pub(crate) fn encode_command(
             index,
             survivor,
             term,
-            assignment_epoch: wish,
+            assignment_epoch,
         } => Command::RecoverPartition(pb::RecoverPartition {
             name,
             partition: index.0,
             survivor: survivor.0,
             term: term.0,
-            wish,
+            assignment_epoch,
         }),
         ControllerCommand::RecoverMetadata { lost } => {
             Command::RecoverCoordinator(pb::RecoverCoordinator {
@@ -360,13 +360,13 @@ pub(crate) fn decode_command(asked: pb::CoordinateRequest) -> Option<ControllerC
             voters: settled.voters.into_iter().map(NodeId).collect(),
             term: Term(settled.term),
             end: Offset(settled.end_offset),
-            assignment_epoch: settled.wish,
+            assignment_epoch: settled.assignment_epoch,
         },
         Command::ReportReplica(report) => ControllerCommand::ReportReplica(RebuildStep {
             id: topic_id(&report.id)?,
             index: PartitionIndex(report.partition),
             node: NodeId(report.node),
-            assignment_epoch: report.wish,
+            assignment_epoch: report.assignment_epoch,
             fate: match (report.is_gone, report.is_outdated) {
                 (true, _) => ReplicaFate::Gone,
                 (false, true) => ReplicaFate::Outdated,
@@ -378,7 +378,7 @@ pub(crate) fn decode_command(asked: pb::CoordinateRequest) -> Option<ControllerC
             index: PartitionIndex(asked.partition),
             survivor: NodeId(asked.survivor),
             term: Term(asked.term),
-            assignment_epoch: asked.wish,
+            assignment_epoch: asked.assignment_epoch,
         },
         Command::RecoverCoordinator(asked) => ControllerCommand::RecoverMetadata {
             lost: asked

@@ -862,7 +862,7 @@ mod tests {
         };
         let body = PeerBody::Alive(sign.clone());
         let alive = PeerMessage {
-            group: GroupId::COORDINATOR,
+            group: GroupId::METADATA,
             body,
         };
 

@@ -291,7 +291,7 @@ impl ReadRounds {
         let starts_round = *round != Round(0) && self.0.insert(group, *round) != Some(*round);
 
         // Clients wait for all brokers to apply a change of the metadata.
-        starts_round || group == GroupId::COORDINATOR
+        starts_round || group == GroupId::METADATA
     }
 }
 
@@ -318,7 +318,7 @@ mod tests {
             (GroupId(5), AckWanted::Durable, 1, true),
             (GroupId(5), AckWanted::Durable, 1, false),
             (GroupId(6), AckWanted::Durable, 1, true),
-            (GroupId::COORDINATOR, AckWanted::Durable, 0, true),
+            (GroupId::METADATA, AckWanted::Durable, 0, true),
         ] {
             let append = Message::Append {
                 term: Term(1),

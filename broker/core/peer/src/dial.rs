@@ -138,7 +138,7 @@ impl Dialler {
     pub(crate) fn new(
         shared: Arc<SharedPeers>,
         peer: NodeId,
-        pulse: HeartbeatSender,
+        heartbeat: HeartbeatSender,
         clock: Clock,
     ) -> Self {
         let logged = KeyedLogLimit::new(limits::PEER_LOG_INTERVAL);
@@ -147,7 +147,7 @@ impl Dialler {
             shared,
             peer,
             address: String::new(),
-            heartbeat: pulse,
+            heartbeat,
             clock,
             reported: ReportedLink::Nothing,
             logged,

@@ -203,14 +203,14 @@ impl Peers {
     /// `view`.
     pub fn dial(
         &self,
-        pulse: &HeartbeatSender,
+        heartbeat: &HeartbeatSender,
         view: &Arc<NodeView>,
         clock: Clock,
         stop: &CancellationToken,
         tasks: &mut JoinSet<()>,
     ) {
         let following = Box::pin(Arc::clone(&self.shared).maintain_connections(
-            pulse.clone(),
+            heartbeat.clone(),
             Arc::clone(view),
             clock,
         ));
@@ -250,7 +250,7 @@ impl Peers {
     pub fn service(
         &self,
         shards: Shards,
-        pulse: HeartbeatSender,
+        heartbeat: HeartbeatSender,
         view: Arc<NodeView>,
         clock: Clock,
         stop: CancellationToken,
@@ -258,7 +258,14 @@ impl Peers {
         self.shared
             .shard_count
             .store(shards.count(), Ordering::Release);
-        PeerService::new(Arc::clone(&self.shared), shards, pulse, view, clock, stop)
+        PeerService::new(
+            Arc::clone(&self.shared),
+            shards,
+            heartbeat,
+            view,
+            clock,
+            stop,
+        )
     }
 
     /// Returns every peer's address and connection state.
@@ -366,7 +373,7 @@ impl SharedPeers {
     /// Keeps a connection to each peer, following changes of the metadata. Returns only when the engine has stopped.
     async fn maintain_connections(
         self: Arc<Self>,
-        pulse: HeartbeatSender,
+        heartbeat: HeartbeatSender,
         view: Arc<NodeView>,
         clock: Clock,
     ) {
@@ -379,9 +386,9 @@ impl SharedPeers {
                     .get(&peer)
                     .is_none_or(|before| !Arc::ptr_eq(before, known))
                 {
-                    pulse.send(HeartbeatEvent::Joined { peer });
+                    heartbeat.send(HeartbeatEvent::Joined { peer });
                     dialling.spawn(
-                        Dialler::new(Arc::clone(&self), peer, pulse.clone(), clock)
+                        Dialler::new(Arc::clone(&self), peer, heartbeat.clone(), clock)
                             .run(Arc::clone(known)),
                     );
                 }

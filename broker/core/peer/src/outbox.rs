@@ -400,7 +400,7 @@ mod tests {
 
     fn alive() -> PeerMessage {
         PeerMessage {
-            group: GroupId::COORDINATOR,
+            group: GroupId::METADATA,
             body: PeerBody::Alive(HeartbeatPayload::default()),
         }
     }

@@ -89,7 +89,7 @@ fn shards(
 ) -> (Shards, HeartbeatSender, mpsc::UnboundedReceiver<Delivery>) {
     let (sender, mut receiver) = inbox(InboxBounds::default());
     let (events, events_here) = mpsc::unbounded_channel();
-    let (pulse, news) = heartbeat::channel();
+    let (heartbeat, news) = heartbeat::channel();
     let heard = events.clone();
     let hear = move || {
         while let Ok(news) = news.0.recv() {
@@ -98,7 +98,7 @@ fn shards(
     };
 
     std::thread::Builder::new()
-        .name("test-pulse".to_owned())
+        .name("test-heartbeat".to_owned())
         .spawn(hear)
         .unwrap();
 
@@ -132,7 +132,7 @@ fn shards(
         .name("test-shard".to_owned())
         .spawn(forward)
         .unwrap();
-    (Shards::new(vec![sender]), pulse, events_here)
+    (Shards::new(vec![sender]), heartbeat, events_here)
 }
 
 /// Routes each connection to the frame service or to gRPC by its first byte, as a broker's listener does.
@@ -179,7 +179,7 @@ impl Node {
         let identity = Identity::claim(directory.path(), NodeId(node), cluster, drawn).unwrap();
         let peers = Peers::new(Arc::new(identity), BootId(rand::random()), addresses);
         let is_behind = Arc::default();
-        let (shards, pulse, events) = shards(Arc::clone(&is_behind));
+        let (shards, heartbeat, events) = shards(Arc::clone(&is_behind));
         let stop = CancellationToken::new();
         let clock = Clock::start();
         let view: Arc<NodeView> = Arc::default();
@@ -187,7 +187,7 @@ impl Node {
 
         let service = peers.service(
             shards.clone(),
-            pulse.clone(),
+            heartbeat.clone(),
             Arc::clone(&view),
             clock,
             stop.clone(),
@@ -202,7 +202,7 @@ impl Node {
             );
         tasks.spawn(async move { server.await.unwrap() });
         tasks.spawn(route_connections(listener, service, for_grpc));
-        peers.dial(&pulse, &view, clock, &stop, &mut tasks);
+        peers.dial(&heartbeat, &view, clock, &stop, &mut tasks);
 
         Self {
             peers,
@@ -264,7 +264,7 @@ impl Node {
 /// Returns a heartbeat message.
 fn alive() -> PeerMessage {
     PeerMessage {
-        group: GroupId::COORDINATOR,
+        group: GroupId::METADATA,
         body: PeerBody::Alive(HeartbeatPayload::default()),
     }
 }

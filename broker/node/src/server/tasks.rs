@@ -73,10 +73,14 @@ impl ServerTasks {
             drop((&mut self.grpc).await);
         }
 
-        for door in [&mut self.kafka, &mut self.http] {
-            if !door.is_finished() && timeout(limits::CLOSE_TIMEOUT, &mut *door).await.is_err() {
-                door.abort();
-                drop(door.await);
+        for listener in [&mut self.kafka, &mut self.http] {
+            if !listener.is_finished()
+                && timeout(limits::CLOSE_TIMEOUT, &mut *listener)
+                    .await
+                    .is_err()
+            {
+                listener.abort();
+                drop(listener.await);
             }
         }
         self.tasks.shutdown().await;
@@ -119,13 +123,13 @@ pub(super) fn start(
     let stop = &broker.stop;
     let mut tasks = optional_apis::start_links(config, admin);
     let told = listeners.advertised_addresses();
-    let signposts = Arc::new(ListenerHints::new(clock, told.grpc, &told.kafka, told.http));
+    let hints = Arc::new(ListenerHints::new(clock, told.grpc, &told.kafka, told.http));
     let incoming = Incoming::new(
         listeners.grpc,
         Arc::clone(&broker.slots.grpc),
         config.security.grpc,
     )
-    .for_grpc_only(Arc::clone(&signposts));
+    .for_grpc_only(Arc::clone(&hints));
     let native = grpc(incoming, admin, peers, engine, clock, stop);
 
     let etcd = listeners
@@ -151,8 +155,7 @@ pub(super) fn start(
     });
 
     let kafka_server = tokio::spawn(
-        optional_apis::serve_kafka(listeners.kafka, Arc::clone(broker), Arc::clone(&signposts))
-            .boxed(),
+        optional_apis::serve_kafka(listeners.kafka, Arc::clone(broker), Arc::clone(&hints)).boxed(),
     );
 
     let http_closes = stop.child_token();
@@ -161,13 +164,8 @@ pub(super) fn start(
             let incoming =
                 Incoming::new(socket, Arc::clone(&broker.slots.http), config.security.http);
             tokio::spawn(
-                optional_apis::serve_http(
-                    incoming,
-                    Arc::clone(admin),
-                    signposts,
-                    http_closes.clone(),
-                )
-                .boxed(),
+                optional_apis::serve_http(incoming, Arc::clone(admin), hints, http_closes.clone())
+                    .boxed(),
             )
         }
         None => tokio::spawn(http_closes.clone().cancelled_owned().boxed()),

@@ -17,12 +17,12 @@ use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
 
 /// Polls a path until it returns `status`, and returns the body.
-async fn wait_for_status(door: &HttpClient, path: &str, status: u16) -> Value {
-    until_body_contains(door, path, status, "").await.json()
+async fn wait_for_status(http: &HttpClient, path: &str, status: u16) -> Value {
+    until_body_contains(http, path, status, "").await.json()
 }
 
 async fn until_body_contains(
-    door: &HttpClient,
+    http: &HttpClient,
     path: &str,
     status: u16,
     words: &str,
@@ -30,7 +30,7 @@ async fn until_body_contains(
     eventually_async(
         &format!("status {status} with {words:?} at {path}"),
         async || {
-            let answer = door.get(path).await;
+            let answer = http.get(path).await;
             if answer.status == status && answer.body.contains(words) {
                 Ok(answer)
             } else {
@@ -50,27 +50,27 @@ async fn health_checks_follow_brokers_that_stop_and_restart() {
 
     let well = json!({ "ok": true, "reasons": [] });
     for node in &cluster.nodes {
-        let door = node.as_ref().unwrap().http.clone().unwrap();
+        let http = node.as_ref().unwrap().http.clone().unwrap();
         for path in ["/health/live", "/health/ready", "/health/safe-to-stop"] {
-            assert_eq!(wait_for_status(&door, path, 200).await, well);
+            assert_eq!(wait_for_status(&http, path, 200).await, well);
         }
     }
 
-    let door = cluster.nodes[0].as_ref().unwrap().http.clone().unwrap();
+    let http = cluster.nodes[0].as_ref().unwrap().http.clone().unwrap();
     cluster.stop_node(3).await;
 
     // One leader may report the missing replica before this broker notices that the node is down.
     let partitions = "the metadata log, t/0, t/1";
-    until_body_contains(&door, "/health/safe-to-stop", 503, partitions).await;
+    until_body_contains(&http, "/health/safe-to-stop", 503, partitions).await;
     assert_eq!(
-        wait_for_status(&door, "/health/ready", 200).await,
+        wait_for_status(&http, "/health/ready", 200).await,
         well,
         "it serves all the same"
     );
 
     // `raftline cluster health` gets the same reasons. They change until all new leaders have reported.
     eventually_async("equal health over gRPC and HTTP", async || {
-        let answer = door.get("/health/safe-to-stop").await;
+        let answer = http.get("/health/safe-to-stop").await;
         let status = client.node_status(NodeStatusRequest::default()).await;
         let health = status.unwrap().into_inner().health.unwrap();
 
@@ -86,11 +86,11 @@ async fn health_checks_follow_brokers_that_stop_and_restart() {
 
     // With two of three brokers down, there is no controller.
     cluster.stop_node(2).await;
-    until_body_contains(&door, "/health/ready", 503, "no contact with a controller").await;
+    until_body_contains(&http, "/health/ready", 503, "no contact with a controller").await;
 
     // Each group detects separately that it has lost its majority.
     until_body_contains(
-        &door,
+        &http,
         "/metrics",
         200,
         "\nraftline_partitions_leaderless 2\n",
@@ -101,7 +101,7 @@ async fn health_checks_follow_brokers_that_stop_and_restart() {
     cluster.start_node(3).await;
     let back = cluster.nodes[2].as_ref().unwrap().http.clone().unwrap();
     wait_for_status(&back, "/health/ready", 200).await;
-    wait_for_status(&door, "/health/safe-to-stop", 200).await;
+    wait_for_status(&http, "/health/safe-to-stop", 200).await;
     cluster.stop().await;
 }
 
@@ -111,10 +111,10 @@ async fn health_checks_follow_brokers_that_stop_and_restart() {
 async fn failed_health_checks_give_their_reasons() {
     let directory = tempfile::tempdir().unwrap();
     let broker = start_single_broker(directory.path(), &[]).await;
-    let door = broker.http.clone().unwrap();
-    wait_for_status(&door, "/health/ready", 200).await;
+    let http = broker.http.clone().unwrap();
+    wait_for_status(&http, "/health/ready", 200).await;
 
-    let told = door.get("/health/safe-to-stop").await;
+    let told = http.get("/health/safe-to-stop").await;
     assert_eq!(told.status, 503);
     expect!["no other broker has an online, in-sync voting replica of these partitions: the metadata log. Stopping this broker makes them unavailable"].assert_eq(told.json()["reasons"][0].as_str().unwrap());
 
@@ -139,14 +139,14 @@ async fn failed_health_checks_give_their_reasons() {
         &peers[1],
     ];
     let alone = RunningBroker::start(configured(&args)).await;
-    let door = alone.http.clone().unwrap();
-    let told = door.get("/health/ready").await;
+    let http = alone.http.clone().unwrap();
+    let told = http.get("/health/ready").await;
 
     assert_eq!(told.status, 503);
     expect!["the cluster has not formed yet: start a majority of the brokers"]
         .assert_eq(told.json()["reasons"][0].as_str().unwrap());
     assert_eq!(
-        door.get("/health/live").await.status,
+        http.get("/health/live").await.status,
         200,
         "starting it again would not help"
     );
@@ -242,8 +242,8 @@ async fn grpc_health_service_reports_serving_and_unknown_services() {
 async fn idle_connections_do_not_block_health_probes() {
     let directory = tempfile::tempdir().unwrap();
     let broker = start_single_broker(directory.path(), &[]).await;
-    let door = broker.http.clone().unwrap();
-    wait_for_status(&door, "/health/live", 200).await;
+    let http = broker.http.clone().unwrap();
+    wait_for_status(&http, "/health/live", 200).await;
 
     let mut silent = Vec::new();
     let metric = |text: &str, name: &str| -> usize {
@@ -254,22 +254,22 @@ async fn idle_connections_do_not_block_health_probes() {
         value.trim().parse().unwrap()
     };
     let places = metric(
-        &door.get("/metrics").await.body,
+        &http.get("/metrics").await.body,
         "raftline_connections_max{door=\"http\"}",
     );
 
     for _ in 0..places {
-        silent.push(TcpStream::connect(&door.0).await.unwrap());
+        silent.push(TcpStream::connect(&http.0).await.unwrap());
     }
 
     eventually_async("the eviction of an idle connection", async || {
-        door.raw(b"GET /health/live HTTP/1.1\r\nConnection: close\r\nHost: x\r\n\r\n")
+        http.raw(b"GET /health/live HTTP/1.1\r\nConnection: close\r\nHost: x\r\n\r\n")
             .await
             .contains(" 200 ")
     })
     .await;
     assert_eq!(
-        door.get("/health/live").await.status,
+        http.get("/health/live").await.status,
         200,
         "the next probe succeeds too"
     );

@@ -29,7 +29,7 @@ fn read(text: &str) -> (BTreeMap<&str, f64>, Vec<&str>) {
 async fn documented_metrics_are_exported_and_count_activity() {
     let directory = tempfile::tempdir().unwrap();
     let mut broker = start_single_broker(directory.path(), &["--metrics-series-max", "1"]).await;
-    let door = broker.http.clone().unwrap();
+    let http = broker.http.clone().unwrap();
     create(&mut broker.client, "busy", 2, &[]).await;
     create(&mut broker.client, "quiet", 1, &[]).await;
 
@@ -90,8 +90,8 @@ async fn documented_metrics_are_exported_and_count_activity() {
         .await
         .unwrap();
 
-    door.get("/schemas/ids/7").await;
-    let answer = door.get("/metrics").await;
+    http.get("/schemas/ids/7").await;
+    let answer = http.get("/metrics").await;
     assert!(
         answer
             .headers
@@ -241,13 +241,13 @@ async fn wait_for_samples(
     eventually_async(&format!("metrics to show that {what}"), async || {
         let mut bodies = Vec::new();
         for node in nodes {
-            let door = cluster.nodes[node - 1]
+            let http = cluster.nodes[node - 1]
                 .as_ref()
                 .unwrap()
                 .http
                 .as_ref()
                 .unwrap();
-            bodies.push(door.get("/metrics").await.body);
+            bodies.push(http.get("/metrics").await.body);
         }
 
         let told: Vec<_> = bodies.iter().map(|body| read(body).0).collect();

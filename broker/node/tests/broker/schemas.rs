@@ -32,18 +32,18 @@ fn record(fields: &[&str], with_default: &[&str]) -> Value {
 async fn schema_lifecycle_matches_confluents_registry() {
     let directory = tempfile::tempdir().unwrap();
     let broker = start_single_broker(directory.path(), &[]).await;
-    let door = broker.http.clone().unwrap();
-    assert_eq!(door.get("/").await.json(), json!({}));
-    assert_eq!(door.get("/subjects").await.json(), json!([]));
+    let http = broker.http.clone().unwrap();
+    assert_eq!(http.get("/").await.json(), json!({}));
+    assert_eq!(http.get("/subjects").await.json(), json!([]));
     assert_eq!(
-        door.get("/schemas/types").await.json(),
+        http.get("/schemas/types").await.json(),
         json!(["PROTOBUF", "JSON", "AVRO"])
     );
-    assert_eq!(door.get("/subjects/a/versions").await.code(), (404, 40401));
-    assert_eq!(door.get("/schemas/ids/1").await.code(), (404, 40403));
+    assert_eq!(http.get("/subjects/a/versions").await.code(), (404, 40401));
+    assert_eq!(http.get("/schemas/ids/1").await.code(), (404, 40403));
 
     let first = record(&["a"], &[]);
-    let registered = door.send("/subjects/a/versions", &avro(&first)).await;
+    let registered = http.send("/subjects/a/versions", &avro(&first)).await;
     assert_eq!(
         (registered.status, &registered.json()["id"]),
         (200, &json!(1))
@@ -58,17 +58,17 @@ async fn schema_lifecycle_matches_confluents_registry() {
     // The same schema keeps its id when it is formatted differently, or registered under another subject.
     let spaced = json!({ "schema": serde_json::to_string_pretty(&first).unwrap() });
     assert_eq!(
-        door.send("/subjects/a/versions", &spaced).await.json()["id"],
+        http.send("/subjects/a/versions", &spaced).await.json()["id"],
         1
     );
     assert_eq!(
-        door.send("/subjects/b/versions", &avro(&first))
+        http.send("/subjects/b/versions", &avro(&first))
             .await
             .json()["id"],
         1
     );
 
-    let unfit = door
+    let unfit = http
         .send("/subjects/a/versions", &avro(&record(&["a", "b"], &[])))
         .await;
     assert_eq!(unfit.code(), (409, 409));
@@ -77,42 +77,42 @@ async fn schema_lifecycle_matches_confluents_registry() {
         "{unfit:?}"
     );
     assert_eq!(
-        door.send("/subjects/a/versions", &avro(&record(&["a"], &["b"])))
+        http.send("/subjects/a/versions", &avro(&record(&["a"], &["b"])))
             .await
             .json()["id"],
         2
     );
-    assert_eq!(door.get("/subjects/a/versions").await.json(), json!([1, 2]));
-    assert_eq!(door.get("/schemas/ids/1").await.json(), avro(&first));
+    assert_eq!(http.get("/subjects/a/versions").await.json(), json!([1, 2]));
+    assert_eq!(http.get("/schemas/ids/1").await.json(), avro(&first));
     assert_eq!(
-        door.get("/schemas/ids/1/schema").await.body,
+        http.get("/schemas/ids/1/schema").await.body,
         first.to_string()
     );
     assert_eq!(
-        door.get("/schemas/ids/1/subjects").await.json(),
+        http.get("/schemas/ids/1/subjects").await.json(),
         json!(["a", "b"])
     );
 
     let versions = json!([{ "subject": "a", "version": 1 }, { "subject": "b", "version": 1 }]);
-    assert_eq!(door.get("/schemas/ids/1/versions").await.json(), versions);
+    assert_eq!(http.get("/schemas/ids/1/versions").await.json(), versions);
 
-    let latest = door.get("/subjects/a/versions/latest").await.json();
+    let latest = http.get("/subjects/a/versions/latest").await.json();
     assert_eq!(
         (&latest["subject"], &latest["version"], &latest["id"]),
         (&json!("a"), &json!(2), &json!(2))
     );
 
-    let found = door.send("/subjects/a", &avro(&first)).await.json();
+    let found = http.send("/subjects/a", &avro(&first)).await.json();
     let guid = found["guid"].as_str().unwrap();
     assert_eq!(registered.json()["guid"], guid);
     assert_eq!(
-        door.get(format!("/schemas/guids/{guid}")).await.json(),
+        http.get(format!("/schemas/guids/{guid}")).await.json(),
         avro(&first)
     );
 
     let places = json!([{ "context": ".", "id": 1 }]);
     assert_eq!(
-        door.get(format!("/schemas/guids/{guid}/ids/?x=1"))
+        http.get(format!("/schemas/guids/{guid}/ids/?x=1"))
             .await
             .json(),
         places,
@@ -120,13 +120,13 @@ async fn schema_lifecycle_matches_confluents_registry() {
     );
     assert_eq!((&found["version"], &found["id"]), (&json!(1), &json!(1)));
     assert_eq!(
-        door.send("/subjects/a", &avro(&record(&["x"], &[])))
+        http.send("/subjects/a", &avro(&record(&["x"], &[])))
             .await
             .code(),
         (404, 40403)
     );
     assert_eq!(
-        door.send("/subjects/c", &avro(&first)).await.code(),
+        http.send("/subjects/c", &avro(&first)).await.code(),
         (404, 40401)
     );
 
@@ -142,18 +142,18 @@ async fn schema_lifecycle_matches_confluents_registry() {
         ),
         ("/nowhere", (404, 404)),
     ] {
-        assert_eq!(door.get(path).await.code(), code, "{path}");
+        assert_eq!(http.get(path).await.code(), code, "{path}");
     }
 
-    assert_eq!(door.ask("PATCH", "/subjects", "").await.code(), (405, 405));
+    assert_eq!(http.ask("PATCH", "/subjects", "").await.code(), (405, 405));
     assert_eq!(
-        door.send("/subjects/a/versions", &json!({ "schema": "{" }))
+        http.send("/subjects/a/versions", &json!({ "schema": "{" }))
             .await
             .code(),
         (422, 42201)
     );
     assert_eq!(
-        door.send(
+        http.send(
             "/subjects/a/versions",
             &json!({ "schema": "\"int\"", "schemaType": "XML" })
         )
@@ -162,11 +162,11 @@ async fn schema_lifecycle_matches_confluents_registry() {
         (422, 42201)
     );
     assert_eq!(
-        door.ask("POST", "/subjects/a/versions", "{").await.code(),
+        http.ask("POST", "/subjects/a/versions", "{").await.code(),
         (400, 400)
     );
     assert_eq!(
-        door.send("/subjects/%20/versions", &avro(&first))
+        http.send("/subjects/%20/versions", &avro(&first))
             .await
             .code(),
         (422, 42208)
@@ -174,78 +174,78 @@ async fn schema_lifecycle_matches_confluents_registry() {
 
     // A soft delete must precede a permanent delete.
     assert_eq!(
-        door.ask("DELETE", "/subjects/a/versions/1?permanent=true", "")
+        http.ask("DELETE", "/subjects/a/versions/1?permanent=true", "")
             .await
             .code(),
         (404, 40407)
     );
     assert_eq!(
-        door.ask("DELETE", "/subjects/a/versions/1", "")
+        http.ask("DELETE", "/subjects/a/versions/1", "")
             .await
             .json(),
         json!(1)
     );
     assert_eq!(
-        door.ask("DELETE", "/subjects/a/versions/1", "")
+        http.ask("DELETE", "/subjects/a/versions/1", "")
             .await
             .code(),
         (404, 40406)
     );
-    assert_eq!(door.get("/subjects/a/versions").await.json(), json!([2]));
+    assert_eq!(http.get("/subjects/a/versions").await.json(), json!([2]));
     assert_eq!(
-        door.get("/subjects/a/versions?deleted=true").await.json(),
+        http.get("/subjects/a/versions?deleted=true").await.json(),
         json!([1, 2])
     );
     assert_eq!(
-        door.get("/subjects/a/versions?deletedOnly=true")
+        http.get("/subjects/a/versions?deletedOnly=true")
             .await
             .json(),
         json!([1])
     );
     assert_eq!(
-        door.ask("DELETE", "/subjects/a?permanent=true", "")
+        http.ask("DELETE", "/subjects/a?permanent=true", "")
             .await
             .code(),
         (404, 40405)
     );
     assert_eq!(
-        door.ask("DELETE", "/subjects/a", "").await.json(),
+        http.ask("DELETE", "/subjects/a", "").await.json(),
         json!([2])
     );
     assert_eq!(
-        door.ask("DELETE", "/subjects/a", "").await.code(),
+        http.ask("DELETE", "/subjects/a", "").await.code(),
         (404, 40404)
     );
-    assert_eq!(door.get("/subjects").await.json(), json!(["b"]));
+    assert_eq!(http.get("/subjects").await.json(), json!(["b"]));
     assert_eq!(
-        door.get("/subjects?deleted=true").await.json(),
+        http.get("/subjects?deleted=true").await.json(),
         json!(["a", "b"])
     );
     assert_eq!(
-        door.get("/subjects?deleted=True").await.json(),
+        http.get("/subjects?deleted=True").await.json(),
         json!(["a", "b"]),
         "as Python writes it"
     );
-    assert_eq!(door.get("/subjects?deleted=yes").await.code(), (400, 400));
+    assert_eq!(http.get("/subjects?deleted=yes").await.code(), (400, 400));
     assert_eq!(
-        door.get("/schemas/ids/2").await.status,
+        http.get("/schemas/ids/2").await.status,
         200,
         "a soft-deleted id still resolves"
     );
     assert_eq!(
-        door.ask("DELETE", "/subjects/a?permanent=true", "")
+        http.ask("DELETE", "/subjects/a?permanent=true", "")
             .await
             .json(),
         json!([1, 2])
     );
-    assert_eq!(door.get("/schemas/ids/2").await.code(), (404, 40403));
+    assert_eq!(http.get("/schemas/ids/2").await.code(), (404, 40403));
     assert_eq!(
-        door.get("/schemas/ids/1").await.status,
+        http.get("/schemas/ids/1").await.status,
         200,
         "another subject has it"
     );
     assert_eq!(
-        door.send("/subjects/a/versions", &avro(&record(&["z"], &[])))
+        http.send("/subjects/a/versions", &avro(&record(&["z"], &[])))
             .await
             .json()["id"],
         3
@@ -258,30 +258,30 @@ async fn schema_lifecycle_matches_confluents_registry() {
 async fn subject_compatibility_and_mode_are_enforced() {
     let directory = tempfile::tempdir().unwrap();
     let broker = start_single_broker(directory.path(), &[]).await;
-    let door = broker.http.clone().unwrap();
+    let http = broker.http.clone().unwrap();
     let one = avro(&record(&["a"], &[]));
     let two = avro(&record(&["a", "b"], &[]));
     assert_eq!(
-        door.get("/config").await.json(),
+        http.get("/config").await.json(),
         json!({ "compatibilityLevel": "BACKWARD" })
     );
-    assert_eq!(door.get("/config/a").await.code(), (404, 40408));
+    assert_eq!(http.get("/config/a").await.code(), (404, 40408));
     assert_eq!(
-        door.get("/config/a?defaultToGlobal=true").await.json(),
+        http.get("/config/a?defaultToGlobal=true").await.json(),
         json!({ "compatibilityLevel": "BACKWARD" })
     );
     assert_eq!(
-        door.ask("PUT", "/config/a", r#"{"compatibility":"SOME"}"#)
+        http.ask("PUT", "/config/a", r#"{"compatibility":"SOME"}"#)
             .await
             .code(),
         (422, 42203)
     );
 
-    door.send("/subjects/a/versions", &one).await;
+    http.send("/subjects/a/versions", &one).await;
     let check = |path: &'static str| {
-        let door = door.clone();
+        let http = http.clone();
         let two = two.clone();
-        async move { door.send(path, &two).await.json() }
+        async move { http.send(path, &two).await.json() }
     };
     assert_eq!(
         check("/compatibility/subjects/a/versions/latest").await,
@@ -303,7 +303,7 @@ async fn subject_compatibility_and_mode_are_enforced() {
 
     let forward = r#"{"compatibility":"FORWARD"}"#;
     assert_eq!(
-        door.ask("PUT", "/config/a", forward).await.json(),
+        http.ask("PUT", "/config/a", forward).await.json(),
         json!({ "compatibility": "FORWARD" })
     );
     assert_eq!(
@@ -311,89 +311,89 @@ async fn subject_compatibility_and_mode_are_enforced() {
         json!({ "is_compatible": true })
     );
     assert_eq!(
-        door.send("/subjects/a/versions", &two).await.json()["id"],
+        http.send("/subjects/a/versions", &two).await.json()["id"],
         2
     );
     assert_eq!(
-        door.ask("DELETE", "/config/a", "").await.json(),
+        http.ask("DELETE", "/config/a", "").await.json(),
         json!({ "compatibilityLevel": "FORWARD" })
     );
-    assert_eq!(door.get("/config/a").await.code(), (404, 40408));
+    assert_eq!(http.get("/config/a").await.code(), (404, 40408));
 
-    door.ask("PUT", "/config", r#"{"compatibility":"none"}"#)
+    http.ask("PUT", "/config", r#"{"compatibility":"none"}"#)
         .await;
     let text = json!({ "schema": "\"string\"" });
     assert_eq!(
-        door.send("/subjects/a/versions", &text).await.json()["id"],
+        http.send("/subjects/a/versions", &text).await.json()["id"],
         3
     );
 
     assert_eq!(
-        door.get("/mode").await.json(),
+        http.get("/mode").await.json(),
         json!({ "mode": "READWRITE" })
     );
-    assert_eq!(door.get("/mode/a").await.code(), (404, 40409));
+    assert_eq!(http.get("/mode/a").await.code(), (404, 40409));
     assert_eq!(
-        door.ask("PUT", "/mode/a", r#"{"mode":"CLOSED"}"#)
+        http.ask("PUT", "/mode/a", r#"{"mode":"CLOSED"}"#)
             .await
             .code(),
         (422, 42204)
     );
     assert_eq!(
-        door.ask("PUT", "/mode/a", r#"{"mode":"READONLY"}"#)
+        http.ask("PUT", "/mode/a", r#"{"mode":"READONLY"}"#)
             .await
             .json(),
         json!({ "mode": "READONLY" })
     );
     assert_eq!(
-        door.send("/subjects/a/versions", &avro(&json!("bytes")))
+        http.send("/subjects/a/versions", &avro(&json!("bytes")))
             .await
             .code(),
         (422, 42205)
     );
     assert_eq!(
-        door.ask("DELETE", "/subjects/a", "").await.code(),
+        http.ask("DELETE", "/subjects/a", "").await.code(),
         (422, 42205)
     );
     assert_eq!(
-        door.ask("DELETE", "/mode/a", "").await.json(),
+        http.ask("DELETE", "/mode/a", "").await.json(),
         json!({ "mode": "READONLY" })
     );
 
     // Import another registry's schemas, with their ids, into a separate context.
     let import = r#"{"mode":"IMPORT"}"#;
     assert_eq!(
-        door.ask("PUT", "/mode/a", import).await.code(),
+        http.ask("PUT", "/mode/a", import).await.code(),
         (422, 42205),
         "it has versions"
     );
-    assert_eq!(door.ask("PUT", "/mode/:.copy:", import).await.status, 200);
+    assert_eq!(http.ask("PUT", "/mode/:.copy:", import).await.status, 200);
 
     let copied = json!({ "schema": "\"long\"", "id": 77, "version": 5 });
     assert_eq!(
-        door.send("/subjects/:.copy:x/versions", &copied)
+        http.send("/subjects/:.copy:x/versions", &copied)
             .await
             .json()["id"],
         77
     );
     assert_eq!(
-        door.get("/subjects/:.copy:x/versions").await.json(),
+        http.get("/subjects/:.copy:x/versions").await.json(),
         json!([5])
     );
     assert_eq!(
-        door.get("/schemas/ids/77").await.code(),
+        http.get("/schemas/ids/77").await.code(),
         (404, 40403),
         "ids count in their context"
     );
     assert_eq!(
-        door.get("/schemas/ids/77?subject=:.copy:x").await.json(),
+        http.get("/schemas/ids/77?subject=:.copy:x").await.json(),
         json!({ "schema": "\"long\"" })
     );
-    assert_eq!(door.get("/contexts").await.json(), json!([".", ".copy"]));
+    assert_eq!(http.get("/contexts").await.json(), json!([".", ".copy"]));
 
     let other = json!({ "schema": "\"int\"", "id": 77 });
     assert_eq!(
-        door.send("/subjects/:.copy:y/versions", &other)
+        http.send("/subjects/:.copy:y/versions", &other)
             .await
             .code(),
         (422, 42205)
@@ -406,30 +406,30 @@ async fn subject_compatibility_and_mode_are_enforced() {
 async fn base_url_may_include_a_context() {
     let directory = tempfile::tempdir().unwrap();
     let broker = start_single_broker(directory.path(), &[]).await;
-    let door = broker.http.clone().unwrap();
+    let http = broker.http.clone().unwrap();
     let sent = |major: &str| {
         let metadata = json!({ "properties": { "major": major, "by": "me" } });
         json!({ "schema": "\"string\"", "metadata": metadata })
     };
 
     for major in ["1", "2", "3"] {
-        let registered = door
+        let registered = http
             .send("/contexts/.shop/subjects/s/versions", &sent(major))
             .await;
         assert_eq!(registered.json()["id"].to_string(), major, "{registered:?}");
     }
 
     assert_eq!(
-        door.get("/contexts/.shop/subjects").await.json(),
+        http.get("/contexts/.shop/subjects").await.json(),
         json!([":.shop:s"])
     );
     assert_eq!(
-        door.get("/contexts/.shop/schemas/ids/1/schema").await.body,
+        http.get("/contexts/.shop/schemas/ids/1/schema").await.body,
         "\"string\""
     );
-    assert_eq!(door.get("/schemas/ids/1").await.code(), (404, 40403));
+    assert_eq!(http.get("/schemas/ids/1").await.code(), (404, 40403));
 
-    let found = door
+    let found = http
         .get("/subjects/:.shop:s/metadata?key=major&value=2&key=by&value=me")
         .await
         .json();
@@ -438,13 +438,13 @@ async fn base_url_may_include_a_context() {
         (&json!(2), &json!("2"))
     );
     assert_eq!(
-        door.get("/subjects/:.shop:s/metadata?key=major&value=9")
+        http.get("/subjects/:.shop:s/metadata?key=major&value=9")
             .await
             .code(),
         (404, 40403)
     );
     assert_eq!(
-        door.get("/subjects/t/metadata?key=major&value=9")
+        http.get("/subjects/t/metadata?key=major&value=9")
             .await
             .code(),
         (404, 40401)
@@ -452,10 +452,10 @@ async fn base_url_may_include_a_context() {
 
     // The default context's settings do not apply to other contexts, but the global settings do.
     let none = json!({ "compatibility": "NONE" });
-    door.ask("PUT", "/config", &none.to_string()).await;
+    http.ask("PUT", "/config", &none.to_string()).await;
 
     let of = async |path: &str| {
-        door.get(format!("{path}?defaultToGlobal=true"))
+        http.get(format!("{path}?defaultToGlobal=true"))
             .await
             .json()["compatibilityLevel"]
             .clone()
@@ -473,14 +473,14 @@ async fn base_url_may_include_a_context() {
         ("/mode/__GLOBAL", json!({ "mode": "READWRITE" })),
     ] {
         assert_eq!(
-            door.get(path).await.json(),
+            http.get(path).await.json(),
             told,
             "the defaults apply while nothing is set"
         );
-        assert_eq!(door.ask("DELETE", path, "").await.json(), told);
+        assert_eq!(http.ask("DELETE", path, "").await.json(), told);
     }
 
-    door.ask(
+    http.ask(
         "PUT",
         "/config/__GLOBAL",
         &json!({ "compatibility": "FULL" }).to_string(),
@@ -491,29 +491,29 @@ async fn base_url_may_include_a_context() {
         (json!("NONE"), json!("FULL"))
     );
 
-    door.ask("PUT", "/contexts/.shop/config", &none.to_string())
+    http.ask("PUT", "/contexts/.shop/config", &none.to_string())
         .await;
     assert_eq!(of("/config/:.shop:x").await, json!("NONE"));
 
     // Import mode needs an empty scope. The default context is empty, but the registry as a whole is not.
     let import = json!({ "mode": "IMPORT" }).to_string();
     assert_eq!(
-        door.ask("PUT", "/mode/__GLOBAL", &import).await.code(),
+        http.ask("PUT", "/mode/__GLOBAL", &import).await.code(),
         (422, 42205)
     );
-    assert_eq!(door.ask("PUT", "/mode", &import).await.status, 200);
-    assert_eq!(door.ask("DELETE", "/mode", "").await.status, 200);
+    assert_eq!(http.ask("PUT", "/mode", &import).await.status, 200);
+    assert_eq!(http.ask("DELETE", "/mode", "").await.status, 200);
 
     let alias = json!({ "alias": "t" }).to_string();
     assert_eq!(
-        door.ask("PUT", "/config/s", &alias).await.code(),
+        http.ask("PUT", "/config/s", &alias).await.code(),
         (422, 42205)
     );
 
     let same = json!({ "name": "a", "subject": "s", "version": 1 });
     let many = json!({ "schema": "\"int\"", "references": vec![same; 300] });
     assert_eq!(
-        door.send("/subjects/t/versions", &many).await.code(),
+        http.send("/subjects/t/versions", &many).await.code(),
         (422, 42201)
     );
 
@@ -524,7 +524,7 @@ async fn base_url_may_include_a_context() {
 async fn references_work_in_every_schema_language() {
     let directory = tempfile::tempdir().unwrap();
     let broker = start_single_broker(directory.path(), &[]).await;
-    let door = broker.http.clone().unwrap();
+    let http = broker.http.clone().unwrap();
     let cases = [
         (
             json!({ "schema": r#"{"type":"record","name":"shop.User","fields":[]}"# }),
@@ -547,14 +547,14 @@ async fn references_work_in_every_schema_language() {
         let users = format!("users-{nth}");
         let orders = format!("orders-{nth}");
         assert_eq!(
-            door.send(format!("/subjects/{orders}/versions"), &order)
+            http.send(format!("/subjects/{orders}/versions"), &order)
                 .await
                 .code(),
             (422, 42201),
             "{name}"
         );
         assert_eq!(
-            door.send(format!("/subjects/{users}/versions"), &user)
+            http.send(format!("/subjects/{users}/versions"), &user)
                 .await
                 .status,
             200
@@ -562,25 +562,25 @@ async fn references_work_in_every_schema_language() {
 
         let mut named = order.clone();
         named["references"] = json!([{ "name": name, "subject": users, "version": 1 }]);
-        let id = door
+        let id = http
             .send(format!("/subjects/{orders}/versions"), &named)
             .await
             .json()["id"]
             .as_u64()
             .unwrap();
-        let told = door.get(format!("/schemas/ids/{id}")).await.json();
+        let told = http.get(format!("/schemas/ids/{id}")).await.json();
         assert_eq!(
             (&told["references"], &told["schemaType"]),
             (&named["references"], &named["schemaType"])
         );
 
-        let referrers = door
+        let referrers = http
             .get(format!("/subjects/{users}/versions/1/referencedby"))
             .await
             .json();
         assert_eq!(referrers, json!([id]));
         assert_eq!(
-            door.ask("DELETE", format!("/subjects/{users}"), "")
+            http.ask("DELETE", format!("/subjects/{users}"), "")
                 .await
                 .code(),
             (422, 42206)
@@ -588,8 +588,8 @@ async fn references_work_in_every_schema_language() {
     }
 
     // The serialised descriptor, which some clients use instead of a `.proto` file, is the same schema.
-    let text = door.get("/subjects/users-2/versions/1").await.json();
-    let described = door
+    let text = http.get("/subjects/users-2/versions/1").await.json();
+    let described = http
         .get("/subjects/users-2/versions/1?format=serialized")
         .await
         .json()["schema"]
@@ -598,7 +598,7 @@ async fn references_work_in_every_schema_language() {
 
     let sent = json!({ "schemaType": "PROTOBUF", "schema": described });
     assert_eq!(
-        door.send("/subjects/described/versions", &sent)
+        http.send("/subjects/described/versions", &sent)
             .await
             .json()["id"],
         text["id"]
@@ -611,10 +611,10 @@ async fn references_work_in_every_schema_language() {
 async fn imports_keep_their_ids_and_versions_within_limits() {
     let directory = tempfile::tempdir().unwrap();
     let broker = start_single_broker(directory.path(), &[]).await;
-    let door = broker.http.clone().unwrap();
+    let http = broker.http.clone().unwrap();
     let versions = "/subjects/:.copy:a/versions";
     assert_eq!(
-        door.ask("PUT", "/mode/:.copy:", r#"{"mode":"IMPORT"}"#)
+        http.ask("PUT", "/mode/:.copy:", r#"{"mode":"IMPORT"}"#)
             .await
             .status,
         200
@@ -627,7 +627,7 @@ async fn imports_keep_their_ids_and_versions_within_limits() {
         (5, i64::from(i32::MAX)),
     ] {
         assert_eq!(
-            door.send(versions, &copy("\"int\"", id, version))
+            http.send(versions, &copy("\"int\"", id, version))
                 .await
                 .code(),
             (422, 42201),
@@ -637,22 +637,22 @@ async fn imports_keep_their_ids_and_versions_within_limits() {
 
     for _ in 0..2 {
         assert_eq!(
-            door.send(versions, &copy("\"int\"", 500, 1)).await.json()["id"],
+            http.send(versions, &copy("\"int\"", 500, 1)).await.json()["id"],
             500
         );
     }
 
     // These conflicts can never succeed, so they are rejected at once.
     assert_eq!(
-        door.send(versions, &copy("\"int\"", 501, 1)).await.code(),
+        http.send(versions, &copy("\"int\"", 501, 1)).await.code(),
         (422, 42205)
     );
     assert_eq!(
-        door.send(versions, &copy("\"long\"", 500, 1)).await.code(),
+        http.send(versions, &copy("\"long\"", 500, 1)).await.code(),
         (422, 42205)
     );
 
-    door.send("/subjects/b/versions", &avro(&record(&["a"], &[])))
+    http.send("/subjects/b/versions", &avro(&record(&["a"], &[])))
         .await;
     for (prefix, subjects) in [
         ("", json!([":.copy:a", "b"])),
@@ -662,7 +662,7 @@ async fn imports_keep_their_ids_and_versions_within_limits() {
         (":*:", json!([":.copy:a", "b"])),
     ] {
         assert_eq!(
-            door.get(format!("/subjects?subjectPrefix={prefix}"))
+            http.get(format!("/subjects?subjectPrefix={prefix}"))
                 .await
                 .json(),
             subjects,
@@ -671,14 +671,14 @@ async fn imports_keep_their_ids_and_versions_within_limits() {
     }
 
     let using = json!({ "schema": r#"{"type":"array","items":"R"}"#, "references": [{ "name": "R", "subject": "b", "version": -1 }] });
-    let id = door.send("/subjects/c/versions", &using).await.json()["id"].clone();
+    let id = http.send("/subjects/c/versions", &using).await.json()["id"].clone();
     assert_eq!(
-        door.get(format!("/schemas/ids/{id}")).await.json()["references"][0]["version"],
+        http.get(format!("/schemas/ids/{id}")).await.json()["references"][0]["version"],
         1
     );
 
     let none = json!({ "schema": "{" });
-    let verbose = door
+    let verbose = http
         .send(
             "/compatibility/subjects/b/versions/latest?verbose=true",
             &none,
@@ -688,7 +688,7 @@ async fn imports_keep_their_ids_and_versions_within_limits() {
         (verbose.status, &verbose.json()["is_compatible"]),
         (200, &json!(false))
     );
-    assert_eq!(door.get("/subjects/%ff/versions").await.code(), (400, 400));
+    assert_eq!(http.get("/subjects/%ff/versions").await.code(), (400, 400));
 
     broker.stop().await.unwrap();
 }
@@ -725,7 +725,7 @@ async fn gate_denial_returns_403_on_every_route() {
         ANY,
     ]);
     let broker = RunningBroker::start_with_gate(Arc::clone(&gate) as Arc<dyn Gate>, config).await;
-    let door = broker.http.clone().unwrap();
+    let http = broker.http.clone().unwrap();
 
     let paths: [(&str, &[&str]); 27] = [
         ("/metrics", &["GET"]),
@@ -759,7 +759,7 @@ async fn gate_denial_returns_403_on_every_route() {
 
     for (path, methods) in paths {
         for method in methods {
-            let answer = door.ask(method, path, "").await;
+            let answer = http.ask(method, path, "").await;
             assert_eq!(answer.code(), (403, 40301), "{method} {path}: {answer:?}");
         }
     }
@@ -772,21 +772,21 @@ async fn gate_denial_returns_403_on_every_route() {
 async fn wrong_protocols_and_oversized_bodies_are_rejected() {
     let directory = tempfile::tempdir().unwrap();
     let broker = start_single_broker(directory.path(), &[]).await;
-    let door = broker.http.clone().unwrap();
-    let told = door.raw(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await;
+    let http = broker.http.clone().unwrap();
+    let told = http.raw(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await;
     assert!(told.contains(&broker.address), "{told}");
     assert_eq!(
-        door.raw(&[0, 0, 0, 20, 0, 18, 0, 0]).await,
+        http.raw(&[0, 0, 0, 20, 0, 18, 0, 0]).await,
         "",
         "a Kafka client is cut off"
     );
     assert!(
-        door.raw(b"nonsense\r\n\r\n")
+        http.raw(b"nonsense\r\n\r\n")
             .await
             .starts_with("HTTP/1.1 400")
     );
 
-    let large = door
+    let large = http
         .ask("POST", "/subjects/a/versions", &"x".repeat(5 << 20))
         .await;
     assert_eq!(large.code(), (413, 413));
@@ -798,7 +798,7 @@ async fn wrong_protocols_and_oversized_bodies_are_rejected() {
 async fn concurrent_registrations_on_all_brokers_agree() {
     let directory = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::start_with(directory.path(), &["--http", ANY]).await;
-    let doors: Vec<HttpClient> = cluster
+    let listeners: Vec<HttpClient> = cluster
         .nodes
         .iter()
         .map(|node| node.as_ref().unwrap().http.clone().unwrap())
@@ -810,9 +810,9 @@ async fn concurrent_registrations_on_all_brokers_agree() {
         let same = avro(&record(&["a"], &[&format!("f{round}")]));
         let path = format!("/subjects/round-{round}/versions");
         let (one, two, three) = tokio::join!(
-            doors[0].send(&path, &same),
-            doors[1].send(&path, &same),
-            doors[2].send(&path, &same)
+            listeners[0].send(&path, &same),
+            listeners[1].send(&path, &same),
+            listeners[2].send(&path, &same)
         );
         assert_eq!(one.status, 200, "{one:?}");
         assert_eq!(
@@ -825,10 +825,10 @@ async fn concurrent_registrations_on_all_brokers_agree() {
             "round {round}: {one:?}"
         );
 
-        for door in &doors {
-            assert_eq!(door.get(&path).await.json(), json!([1]), "round {round}");
+        for http in &listeners {
+            assert_eq!(http.get(&path).await.json(), json!([1]), "round {round}");
             assert_eq!(
-                door.get(format!("/schemas/ids/{}", one.json()["id"]))
+                http.get(format!("/schemas/ids/{}", one.json()["id"]))
                     .await
                     .json(),
                 same
@@ -839,7 +839,7 @@ async fn concurrent_registrations_on_all_brokers_agree() {
     // The schemas are available while one broker is down, and on that broker after it restarts.
     cluster.stop_node(1).await;
     assert_eq!(
-        doors[1]
+        listeners[1]
             .get("/subjects")
             .await
             .json()
@@ -850,9 +850,9 @@ async fn concurrent_registrations_on_all_brokers_agree() {
     );
 
     cluster.start_node(1).await;
-    let door = cluster.nodes[0].as_ref().unwrap().http.clone().unwrap();
+    let http = cluster.nodes[0].as_ref().unwrap().http.clone().unwrap();
     assert_eq!(
-        door.get("/subjects").await.json().as_array().unwrap().len(),
+        http.get("/subjects").await.json().as_array().unwrap().len(),
         30
     );
 
@@ -866,10 +866,10 @@ async fn stopping_broker_finishes_requests_in_progress() {
     let directory = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::start_with(directory.path(), &["--http", ANY]).await;
     let stopping = cluster.nodes[0].take().unwrap();
-    let door = stopping.http.clone().unwrap();
+    let http = stopping.http.clone().unwrap();
     let schema = avro(&record(&["a"], &[])).to_string();
     let (first, rest) = schema.split_at(10);
-    let mut asking = TcpStream::connect(&door.0).await.unwrap();
+    let mut asking = TcpStream::connect(&http.0).await.unwrap();
     let head = format!(
         "POST /subjects/s/versions HTTP/1.1\r\nHost: x\r\nExpect: 100-continue\r\nContent-Length: {}\r\n\r\n",
         schema.len()
@@ -887,7 +887,7 @@ async fn stopping_broker_finishes_requests_in_progress() {
 
     stopping.stop.graceful.cancel();
     eventually_async("the listener to close", async || {
-        TcpStream::connect(&door.0).await.is_err()
+        TcpStream::connect(&http.0).await.is_err()
     })
     .await;
     asking.write_all(rest.as_bytes()).await.unwrap();
@@ -908,81 +908,81 @@ async fn stopping_broker_finishes_requests_in_progress() {
 async fn lookups_match_other_contexts_inlined_references_and_read_only_subjects() {
     let directory = tempfile::tempdir().unwrap();
     let broker = start_single_broker(directory.path(), &[]).await;
-    let door = broker.http.clone().unwrap();
+    let http = broker.http.clone().unwrap();
     let plain = |kind: &str| avro(&json!(kind));
-    door.send("/subjects/other/versions", &plain("string"))
+    http.send("/subjects/other/versions", &plain("string"))
         .await;
-    door.send("/subjects/:.shop:orders/versions", &plain("long"))
+    http.send("/subjects/:.shop:orders/versions", &plain("long"))
         .await;
 
     // A subject in another context.
     assert_eq!(
-        door.get("/schemas/ids/1?subject=orders").await.json(),
+        http.get("/schemas/ids/1?subject=orders").await.json(),
         plain("long")
     );
     assert_eq!(
-        door.get("/schemas/ids/1?subject=other").await.json(),
+        http.get("/schemas/ids/1?subject=other").await.json(),
         plain("string")
     );
     assert_eq!(
-        door.get("/schemas/ids/1?subject=nobodys").await.json(),
+        http.get("/schemas/ids/1?subject=nobodys").await.json(),
         plain("string")
     );
     assert_eq!(
-        door.get("/schemas/ids/1/subjects?subject=orders")
+        http.get("/schemas/ids/1/subjects?subject=orders")
             .await
             .json(),
         json!([":.shop:orders"])
     );
     assert_eq!(
-        door.get("/subjects/orders/versions/latest").await.json()["subject"],
+        http.get("/subjects/orders/versions/latest").await.json()["subject"],
         ":.shop:orders"
     );
     assert_eq!(
-        door.send("/subjects/orders", &plain("long")).await.json()["subject"],
+        http.send("/subjects/orders", &plain("long")).await.json()["subject"],
         ":.shop:orders"
     );
     assert_eq!(
-        door.get("/subjects/nobodys/versions/latest").await.code(),
+        http.get("/subjects/nobodys/versions/latest").await.code(),
         (404, 40401)
     );
 
     // A schema with its references inlined.
     let address = record(&["street"], &[]);
-    door.send("/subjects/address/versions", &avro(&address))
+    http.send("/subjects/address/versions", &avro(&address))
         .await;
 
     let person = |home: Value| json!({ "type": "record", "name": "Person", "fields": [{ "name": "home", "type": home }] });
     let reference = json!([{ "name": "R", "subject": "address", "version": 1 }]);
     let named = json!({ "schema": person(json!("R")).to_string(), "references": reference });
-    let id = door.send("/subjects/person/versions", &named).await.json()["id"].clone();
+    let id = http.send("/subjects/person/versions", &named).await.json()["id"].clone();
     let whole = avro(&person(address));
     for path in ["/subjects/person", "/subjects/person/versions"] {
-        assert_eq!(door.send(path, &whole).await.json()["id"], id, "{path}");
+        assert_eq!(http.send(path, &whole).await.json()["id"], id, "{path}");
     }
 
     assert_eq!(
-        door.get("/subjects/person/versions").await.json(),
+        http.get("/subjects/person/versions").await.json(),
         json!([1])
     );
 
     // An existing schema in a mode that forbids new registrations.
     for mode in ["READONLY", "IMPORT"] {
-        door.ask(
+        http.ask(
             "PUT",
             "/mode/other?force=true",
             &json!({ "mode": mode }).to_string(),
         )
         .await;
         assert_eq!(
-            door.send("/subjects/other/versions", &plain("string"))
+            http.send("/subjects/other/versions", &plain("string"))
                 .await
                 .json()["id"],
             1,
             "{mode}"
         );
         assert_eq!(
-            door.send("/subjects/other/versions", &plain("bytes"))
+            http.send("/subjects/other/versions", &plain("bytes"))
                 .await
                 .code(),
             (422, 42205)
@@ -998,43 +998,43 @@ async fn lookups_match_other_contexts_inlined_references_and_read_only_subjects(
 async fn compatibility_is_checked_within_a_compatibility_group() {
     let directory = tempfile::tempdir().unwrap();
     let broker = start_single_broker(directory.path(), &[]).await;
-    let door = broker.http.clone().unwrap();
+    let http = broker.http.clone().unwrap();
     let set = json!({ "compatibility": "BACKWARD", "compatibilityGroup": "major" });
     assert_eq!(
-        door.ask("PUT", "/config/s", &set.to_string()).await.json(),
+        http.ask("PUT", "/config/s", &set.to_string()).await.json(),
         set
     );
 
     let told = json!({ "compatibilityLevel": "BACKWARD", "compatibilityGroup": "major" });
-    assert_eq!(door.get("/config/s").await.json(), told);
+    assert_eq!(http.get("/config/s").await.json(), told);
 
     let of = |major: &str, schema: Value| json!({ "schema": schema.to_string(), "metadata": { "properties": { "major": major } } });
     assert_eq!(
-        door.send("/subjects/s/versions", &of("1", record(&["a"], &[])))
+        http.send("/subjects/s/versions", &of("1", record(&["a"], &[])))
             .await
             .status,
         200
     );
     assert_eq!(
-        door.send("/subjects/s/versions", &of("1", record(&["b"], &[])))
+        http.send("/subjects/s/versions", &of("1", record(&["b"], &[])))
             .await
             .status,
         409
     );
     assert_eq!(
-        door.send("/subjects/s/versions", &of("2", record(&["b"], &[])))
+        http.send("/subjects/s/versions", &of("2", record(&["b"], &[])))
             .await
             .status,
         200
     );
     assert_eq!(
-        door.send("/subjects/s/versions", &of("1", record(&["a"], &["c"])))
+        http.send("/subjects/s/versions", &of("1", record(&["a"], &["c"])))
             .await
             .status,
         200
     );
 
-    let refused = door
+    let refused = http
         .ask(
             "PUT",
             "/config/s",
@@ -1053,7 +1053,7 @@ async fn compatibility_is_checked_within_a_compatibility_group() {
 async fn only_registry_media_types_are_accepted_and_returned() {
     let directory = tempfile::tempdir().unwrap();
     let broker = start_single_broker(directory.path(), &[]).await;
-    let door = broker.http.clone().unwrap();
+    let http = broker.http.clone().unwrap();
     let ask = async |method: &str, headers: &str, body: &str| {
         let length = body.len();
         let path = if method == "GET" {
@@ -1064,7 +1064,7 @@ async fn only_registry_media_types_are_accepted_and_returned() {
         let head = format!(
             "{method} {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\nContent-Length: {length}\r\n"
         );
-        door.raw(format!("{head}{headers}\r\n{body}").as_bytes())
+        http.raw(format!("{head}{headers}\r\n{body}").as_bytes())
             .await
             .to_lowercase()
     };
@@ -1122,7 +1122,7 @@ async fn registrations_wait_for_the_next_controller() {
         .unwrap()
         .into_inner();
     let leader = told.coordinator_node.unwrap() as usize;
-    let door = cluster.nodes[leader % 3]
+    let http = cluster.nodes[leader % 3]
         .as_ref()
         .unwrap()
         .http
@@ -1131,7 +1131,7 @@ async fn registrations_wait_for_the_next_controller() {
 
     let stopped = CancellationToken::new();
     let registering = (0..6).map(|client| {
-        let door = door.clone();
+        let http = http.clone();
         let stopped = stopped.clone();
         tokio::spawn(async move {
             let mut nth = 0;
@@ -1142,7 +1142,7 @@ async fn registrations_wait_for_the_next_controller() {
                 nth += 1;
                 let schema =
                     json!({ "type": "enum", "name": format!("E{client}_{nth}"), "symbols": ["A"] });
-                let answer = door
+                let answer = http
                     .send(
                         format!("/subjects/s{client}-{nth}/versions"),
                         &avro(&schema),

@@ -83,7 +83,7 @@ pub(super) fn api_index(request: &RequestContext) -> usize {
 /// The minimum time between two traced requests, because each trace writes a log line.
 const TRACE_PAUSE: Duration = Duration::from_millis(10);
 
-/// The values of the `door` metric label, which names the API that received a request.
+/// The values of the `api_index` metric label, which names the API that received a request.
 pub const API_LABELS: [&str; 6] = ["kafka", "grpc", "http", "brokers", "etcd", "redis"];
 
 /// The size of the hash table of request counters: several times the number of request types. Clients cannot add types,
@@ -111,11 +111,11 @@ impl Default for ApiTable {
 }
 
 impl ApiTable {
-    fn of(&self, door: usize, api: &'static str, work: Work) -> &ApiCounts {
-        let hash = usize::from(api.bytes().next().unwrap_or(0)) * 131 + api.len() * 4 + door;
+    fn of(&self, api_index: usize, api: &'static str, work: Work) -> &ApiCounts {
+        let hash = usize::from(api.bytes().next().unwrap_or(0)) * 131 + api.len() * 4 + api_index;
         let new = || {
             Box::new(ApiCounts {
-                api_index: door,
+                api_index,
                 api,
                 work,
                 times: Distribution::default(),
@@ -126,7 +126,7 @@ impl ApiTable {
         let mut places =
             (hash..hash + TABLE_SLOTS).map(|place| self.0[place % TABLE_SLOTS].get_or_init(new));
         places
-            .find(|counts| (counts.api_index, counts.api) == (door, api))
+            .find(|counts| (counts.api_index, counts.api) == (api_index, api))
             .expect("there are more places than names")
     }
 

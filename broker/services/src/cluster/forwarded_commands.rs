@@ -34,7 +34,7 @@ impl Cluster {
         command: ControllerCommand,
     ) -> Result<ControllerReply, Refused> {
         let call = (CallKind::CONTROLLER, encode_call(command));
-        let forwarding = self.router.forward(controller, GroupId::COORDINATOR, call);
+        let forwarding = self.router.forward(controller, GroupId::METADATA, call);
 
         let decided = match tokio::time::timeout(FORWARD_TIMEOUT, forwarding).await {
             Ok(Ok(answer)) => decode_answer(answer),

@@ -128,7 +128,7 @@ impl GroupRouter {
             // This broker is cut off from the cluster, so let the client look for another one.
             _ if self
                 .view
-                .leader(GroupId::COORDINATOR)
+                .leader(GroupId::METADATA)
                 .and_then(|known| known.leader)
                 .is_none() =>
             {

@@ -394,7 +394,7 @@ fn take_groups(
 ) -> Result<(), &'static str> {
     let mut next = image.next_group;
     for partition in partitions {
-        if partition.group < next || partition.group == GroupId::COORDINATOR {
+        if partition.group < next || partition.group == GroupId::METADATA {
             return Err("a Raft group id would be assigned to two partitions");
         }
         if partition.replicas.is_empty() {

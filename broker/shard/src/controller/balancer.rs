@@ -134,7 +134,7 @@ fn move_partition(situation: Situation<'_>, order: &PartitionMove) -> Plan {
         &order.replicas,
         order.witness,
     )?;
-    placed.changes.get_or_insert_default().wish = assignment_epoch;
+    placed.changes.get_or_insert_default().assignment_epoch = assignment_epoch;
 
     let mut counted_leader = earlier.and_then(|mark| mark.counted_leader);
     if order.reason == MoveReason::Traffic && !is_cancellation {

@@ -152,15 +152,26 @@ pub fn plan(situation: Situation<'_>, command: &ControllerCommand) -> Plan {
             voters,
             term,
             end,
-            assignment_epoch: wish,
-        } => reassignment::settle(situation, (*id, *index), voters, (*term, *end), *wish),
+            assignment_epoch,
+        } => reassignment::settle(
+            situation,
+            (*id, *index),
+            voters,
+            (*term, *end),
+            *assignment_epoch,
+        ),
         ControllerCommand::RecoverPartition {
             name,
             index,
             survivor,
             term,
-            assignment_epoch: wish,
-        } => recovery::recover_partition(situation, (name, *index), (*survivor, *term), *wish),
+            assignment_epoch,
+        } => recovery::recover_partition(
+            situation,
+            (name, *index),
+            (*survivor, *term),
+            *assignment_epoch,
+        ),
         ControllerCommand::RecoverMetadata { lost } => {
             recovery::confirm_metadata_recovery(situation.image, lost)
         }

@@ -124,7 +124,7 @@ pub(super) fn reassigned(
     if placed != *partition
         && let Some(changes) = &mut placed.changes
     {
-        changes.wish += 1;
+        changes.assignment_epoch += 1;
     }
 
     let more = |node: &&NodeId| !partition.replicas.contains(node);
@@ -230,7 +230,7 @@ pub(super) fn settle(
     (id, index): (TopicId, PartitionIndex),
     voters: &[NodeId],
     (term, end): (Term, Offset),
-    wish: u64,
+    assignment_epoch: u64,
 ) -> Plan {
     let done = |records| Ok((records, ControllerReply::Done));
     let Some(topic) = situation.image.topics.get(id) else {
@@ -253,7 +253,7 @@ pub(super) fn settle(
     if is_of_old_epoch {
         return done(Vec::new());
     }
-    if changes.wish != wish || !wanted.iter().eq(voters) {
+    if changes.assignment_epoch != assignment_epoch || !wanted.iter().eq(voters) {
         return done(Vec::new());
     }
 
@@ -282,7 +282,7 @@ pub(super) fn settle(
             survivor: None,
             ..recovery
         }),
-        wish,
+        assignment_epoch,
     };
 
     // The survivor of an unsafe recovery accepts no records until this record commits, so `end` is still exact.
@@ -465,16 +465,21 @@ mod tests {
         })
     }
 
-    /// Reports that the Raft membership change is complete, for the partition's reassignment with the number `wish`
+    /// Reports that the Raft membership change is complete, for the partition's reassignment with the number `assignment_epoch`
     /// (its assignment epoch).
-    fn settles_by(image: &mut MetadataImage, wish: u64, voters: &[u32], term: u64) -> usize {
+    fn settles_by(
+        image: &mut MetadataImage,
+        assignment_epoch: u64,
+        voters: &[u32],
+        term: u64,
+    ) -> usize {
         let report = |situation: Situation<'_>| {
             settle(
                 situation,
                 (TOPIC, FIRST),
                 &nodes(voters),
                 (Term(term), Offset::ZERO),
-                wish,
+                assignment_epoch,
             )
         };
         decide(image, report).expect("a report is never rejected")
@@ -484,7 +489,12 @@ mod tests {
         let changes = image.topics.get(TOPIC).expect("there").partitions[0]
             .changes
             .clone();
-        settles_by(image, changes.unwrap_or_default().wish, voters, term)
+        settles_by(
+            image,
+            changes.unwrap_or_default().assignment_epoch,
+            voters,
+            term,
+        )
     }
 
     /// Returns the partition's current, previous and leaving replicas.

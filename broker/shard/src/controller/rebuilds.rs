@@ -25,12 +25,14 @@ pub(super) fn rebuild(Situation { image, alive, .. }: Situation<'_>, report: Reb
         id,
         index,
         node,
-        assignment_epoch: wish,
+        assignment_epoch,
         fate,
     } = report;
     let records = image.topics.get(id).and_then(|topic| {
         let partition = find_partition(topic, index).ok()?;
-        if changes_of(partition).wish != wish || !image.brokers.contains_key(&node) {
+        if changes_of(partition).assignment_epoch != assignment_epoch
+            || !image.brokers.contains_key(&node)
+        {
             return None;
         }
 
@@ -50,7 +52,7 @@ pub(super) fn rebuild(Situation { image, alive, .. }: Situation<'_>, report: Reb
             ReplicaFate::Gone => with_replica_restored(partition, node)?,
         };
 
-        next.changes.as_mut()?.wish += 1;
+        next.changes.as_mut()?.assignment_epoch += 1;
         Some(placement_records(topic, index, next))
     });
 
@@ -97,7 +99,7 @@ pub(super) fn remove_blocking_replicas(
             partition,
             partition.adding().find(|node| down.contains(node))?,
         )?;
-        next.changes.as_mut()?.wish += 1;
+        next.changes.as_mut()?.assignment_epoch += 1;
         Some(next)
     };
 
@@ -194,7 +196,7 @@ pub(super) fn without_lost_replica(
         changes.before.clone_from(&replicas);
     }
     changes.lost.push(node);
-    changes.wish += 1;
+    changes.assignment_epoch += 1;
 
     Some(PartitionRecord {
         group: partition.group,

@@ -23,12 +23,12 @@ pub(super) fn recover_partition(
     situation: Situation<'_>,
     (name, index): (&str, PartitionIndex),
     (survivor, term): (NodeId, Term),
-    wish: u64,
+    assignment_epoch: u64,
 ) -> Plan {
     let topic = find_topic(situation.image, name)?;
     let partition = find_partition(topic, index)?;
     let before = changes_of(partition);
-    if before.wish != wish {
+    if before.assignment_epoch != assignment_epoch {
         return Err(refused(format!(
             "the replicas of {name}/{index} have changed while this command ran, so a recovery may no \
              longer be needed. Check `raftline cluster health` before you try again"
@@ -85,7 +85,7 @@ pub(super) fn recover_partition(
     }
 
     changes.before = vec![survivor];
-    changes.wish = wish + 1;
+    changes.assignment_epoch = assignment_epoch + 1;
     changes.recovery = Some(UnsafeRecovery {
         epoch: epoch + 1,
         term,
@@ -157,7 +157,7 @@ pub(super) fn check_lost(
 
 /// Returns the Raft membership with which the surviving broker takes over the metadata group in an unsafe recovery. A
 /// restart must be able to finish the recovery from this membership alone. It therefore implies that every broker
-/// outside it must be removed, and its `wish` field holds the recovery's number. The metadata in `situation` must
+/// outside it must be removed, and its `assignment_epoch` field holds the recovery's number. The metadata in `situation` must
 /// include the survivor's entire log.
 pub(super) fn recovered_membership(
     situation: Situation<'_>,
@@ -172,17 +172,17 @@ pub(super) fn recovered_membership(
         .filter(|node| *node != own && alive.contains(node))
         .collect();
 
-    let wish = image.recoveries.max(before.wish) + 1;
+    let assignment_epoch = image.recoveries.max(before.assignment_epoch) + 1;
     Membership {
         learners,
-        wish,
+        assignment_epoch,
         ..Membership::of_voters(vec![own])
     }
 }
 
 /// Returns whether `members` was set by an unsafe recovery that is not yet recorded in the metadata.
 pub(super) const fn is_under_way(image: &MetadataImage, members: &Membership) -> bool {
-    members.wish > image.recoveries
+    members.assignment_epoch > image.recoveries
 }
 
 /// Returns the metadata records that complete an unsafe recovery. The surviving broker writes them before any others.
@@ -209,7 +209,7 @@ pub(super) fn completion_records(
             next: unused_producer_id(image),
         },
         MetadataRecord::CoordinatorRecovered {
-            epoch: members.wish,
+            epoch: members.assignment_epoch,
         },
     ];
 

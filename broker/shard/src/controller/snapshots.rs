@@ -676,7 +676,7 @@ mod tests {
             leaving: vec![NodeId(1)],
             former: vec![NodeId(3)],
             settled: Term(4),
-            wish: 5,
+            assignment_epoch: 5,
             recovery: None,
             setbacks: Vec::new(),
             witnesses: Vec::new(),

@@ -86,8 +86,9 @@ impl Group {
         }
 
         let is_there = raft.pursue(turn.now.monotonic, wanted, turn.outputs) == Pursuit::Settled;
-        let wish = self.pending_assignment.filter(|_| is_there)?;
-        (self.reported.replace(term) != Some(term)).then(|| (wanted.voters.clone(), term, wish))
+        let assignment_epoch = self.pending_assignment.filter(|_| is_there)?;
+        (self.reported.replace(term) != Some(term))
+            .then(|| (wanted.voters.clone(), term, assignment_epoch))
     }
 
     /// Returns whether a move that this broker's metadata lacks has made this replica a learner. It must then
@@ -103,8 +104,12 @@ impl Group {
         let members = raft.membership();
 
         members.learners.contains(&self.node)
-            && self.id != GroupId::COORDINATOR
-            && members.wish > self.wanted.as_ref().map_or(0, |wanted| wanted.wish)
+            && self.id != GroupId::METADATA
+            && members.assignment_epoch
+                > self
+                    .wanted
+                    .as_ref()
+                    .map_or(0, |wanted| wanted.assignment_epoch)
     }
 
     /// Tells Raft which members of a new membership are up.

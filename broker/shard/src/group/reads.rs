@@ -62,7 +62,7 @@ impl Group {
             Stage::Closed(closed) => Err(FetchError::Storage(closed.reason.clone())),
             // The topic may have been deleted and created again.
             Stage::Open(raft)
-                if turn.admission.has_stale_metadata && self.id != GroupId::COORDINATOR =>
+                if turn.admission.has_stale_metadata && self.id != GroupId::METADATA =>
             {
                 Err(FetchError::NotLeader {
                     leader: None,

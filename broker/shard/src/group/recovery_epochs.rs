@@ -51,7 +51,11 @@ impl Group {
             return false;
         };
         raft.term().0 >= self.settled_term.0 + RECOVERY_TERMS / 2
-            && raft.membership().wish > self.wanted.as_ref().map_or(0, |wanted| wanted.wish)
+            && raft.membership().assignment_epoch
+                > self
+                    .wanted
+                    .as_ref()
+                    .map_or(0, |wanted| wanted.assignment_epoch)
     }
 
     /// Limits the wait for the record of this partition's recovery, which a recovery of the metadata may have lost.
@@ -82,7 +86,7 @@ impl Group {
             return false;
         };
         // The metadata group is fenced differently: brokers that took no part in its recovery are removed.
-        self.id != GroupId::COORDINATOR && term.0 >= raft.term().0 + RECOVERY_TERMS / 2
+        self.id != GroupId::METADATA && term.0 >= raft.term().0 + RECOVERY_TERMS / 2
     }
 
     /// Returns whether this replica took over the metadata group in an unsafe recovery that excluded `node`. The term
@@ -94,8 +98,8 @@ impl Group {
             return false;
         };
         let members = raft.membership();
-        self.id == GroupId::COORDINATOR
-            && members.wish > 0
+        self.id == GroupId::METADATA
+            && members.assignment_epoch > 0
             && !raft.hard_state().joining
             && members.electors().eq([self.node])
             && !members.contains(node)

@@ -70,7 +70,7 @@ impl Group {
         now: Monotonic,
         wait: core::time::Duration,
     ) {
-        let may_discard = self.id == GroupId::COORDINATOR;
+        let may_discard = self.id == GroupId::METADATA;
         let Some(healing) = self.repair_progress() else {
             return;
         };
@@ -128,7 +128,7 @@ impl Group {
         let group = self.id;
         let Some(healing) = self
             .repair_progress()
-            .filter(|it| group == GroupId::COORDINATOR && it.ticket == ticket)
+            .filter(|it| group == GroupId::METADATA && it.ticket == ticket)
         else {
             return;
         };
@@ -180,7 +180,7 @@ impl Group {
             return self.on_majority_confirmed(ticket, turn);
         }
 
-        if group == GroupId::COORDINATOR && healing.is_exhausted() {
+        if group == GroupId::METADATA && healing.is_exhausted() {
             send(
                 group,
                 &others,
@@ -213,7 +213,7 @@ impl Group {
     /// Returns the other live brokers that have a replica of this group.
     fn others_up<P>(&self, turn: &Turn<'_, P>) -> Vec<NodeId> {
         let has_replica =
-            |node: &NodeId| self.id == GroupId::COORDINATOR || self.replicas.contains(node);
+            |node: &NodeId| self.id == GroupId::METADATA || self.replicas.contains(node);
         turn.peers
             .alive()
             .iter()

@@ -48,16 +48,16 @@ fn sign(stuck: &[u32]) -> HeartbeatPayload {
 }
 
 struct Tested {
-    pulse: HeartbeatMonitor,
+    heartbeat: HeartbeatMonitor,
     beats: Vec<HeartbeatAction>,
 }
 
 impl Tested {
     fn new() -> Self {
-        let pulse =
+        let heartbeat =
             HeartbeatMonitor::new(NodeId(1), 2, Timings::default(), [NodeId(1), PEER], now(0));
         Self {
-            pulse,
+            heartbeat,
             beats: Vec::new(),
         }
     }
@@ -83,26 +83,26 @@ impl Tested {
     }
 
     fn alive(&mut self, boot: u64, ms: u64) -> Vec<LivenessChange> {
-        self.pulse
+        self.heartbeat
             .heard(PEER, BootId(boot), sign(&[]), now(ms), &mut self.beats);
         self.told()
     }
 
     fn connected(&mut self, ms: u64) -> Vec<LivenessChange> {
-        self.pulse.connected(PEER, at(ms), &mut self.beats);
+        self.heartbeat.connected(PEER, at(ms), &mut self.beats);
         self.told()
     }
 
     fn tick(&mut self, ms: u64) -> Vec<LivenessChange> {
-        self.pulse.tick(now(ms), WELL, &mut self.beats);
+        self.heartbeat.tick(now(ms), WELL, &mut self.beats);
         self.told()
     }
 
     /// Ticks at every deadline up to `ms`.
     fn ticks_until(&mut self, ms: u64) -> Vec<LivenessChange> {
         let mut told = Vec::new();
-        while self.pulse.deadline() <= at(ms) {
-            told.extend(self.tick(self.pulse.deadline().0 / 1000));
+        while self.heartbeat.deadline() <= at(ms) {
+            told.extend(self.tick(self.heartbeat.deadline().0 / 1000));
         }
         told
     }
@@ -134,20 +134,20 @@ fn a_broken_connection_has_a_grace_period_but_a_refused_one_does_not() {
     let mut tested = Tested::new();
     tested.connected(0);
     tested.tick(0);
-    tested.pulse.disconnected(PEER, at(10));
-    assert_eq!(tested.pulse.deadline(), at(100));
+    tested.heartbeat.disconnected(PEER, at(10));
+    assert_eq!(tested.heartbeat.deadline(), at(100));
     assert_eq!(tested.alive(1, 50), [], "heard within the grace period");
     assert_eq!(tested.tick(100), []);
 
-    tested.pulse.disconnected(PEER, at(110));
+    tested.heartbeat.disconnected(PEER, at(110));
     assert_eq!(tested.ticks_until(309), []);
     assert_eq!(tested.ticks_until(310), [LivenessChange::Down]);
 
     tested.connected(320);
-    tested.pulse.refused(PEER, &mut tested.beats);
+    tested.heartbeat.refused(PEER, &mut tested.beats);
     assert_eq!(tested.told(), [LivenessChange::Down]);
 
-    tested.pulse.refused(PEER, &mut tested.beats);
+    tested.heartbeat.refused(PEER, &mut tested.beats);
     assert_eq!(tested.told(), []);
 }
 
@@ -155,16 +155,16 @@ fn a_broken_connection_has_a_grace_period_but_a_refused_one_does_not() {
 #[test]
 fn a_clock_that_jumps_before_the_first_heartbeat_is_distrusted() {
     let mut tested = Tested::new();
-    assert_eq!(tested.pulse.clock_doubt(), None);
+    assert_eq!(tested.heartbeat.clock_doubt(), None);
 
     let ahead = 8 * 24 * 3_600_000;
     let jumped = Now {
         wall: Timestamp(ahead + 1000),
         ..now(1000)
     };
-    tested.pulse.tick(jumped, WELL, &mut tested.beats);
+    tested.heartbeat.tick(jumped, WELL, &mut tested.beats);
     assert_eq!(
-        tested.pulse.clock_doubt(),
+        tested.heartbeat.clock_doubt(),
         Some(ClockDoubt { ahead: Some(ahead) })
     );
 }
@@ -173,12 +173,18 @@ fn a_clock_that_jumps_before_the_first_heartbeat_is_distrusted() {
 fn unknown_peers_are_ignored() {
     let mut tested = Tested::new();
     tested
-        .pulse
+        .heartbeat
         .heard(NodeId(9), BootId(1), sign(&[]), now(0), &mut tested.beats);
-    tested.pulse.connected(NodeId(9), at(0), &mut tested.beats);
+    tested
+        .heartbeat
+        .connected(NodeId(9), at(0), &mut tested.beats);
     assert_eq!(tested.beats, []);
-    tested.pulse.add_peers([NodeId(9), NodeId(1)]);
-    assert_eq!(tested.pulse.peers.len(), 2, "the local node is not a peer");
+    tested.heartbeat.add_peers([NodeId(9), NodeId(1)]);
+    assert_eq!(
+        tested.heartbeat.peers.len(),
+        2,
+        "the local node is not a peer"
+    );
 }
 
 #[test]
@@ -215,7 +221,7 @@ fn a_shard_whose_turn_hangs_is_reported_as_stuck() {
             ..WELL
         };
 
-        tested.pulse.tick(now(ms), vitals, &mut tested.beats);
+        tested.heartbeat.tick(now(ms), vitals, &mut tested.beats);
         let last = tested.beats.pop();
         let own = core::mem::take(&mut tested.beats).pop();
         let Some(HeartbeatAction::Send {
@@ -269,7 +275,7 @@ fn stuck_after(vitals: impl Fn(u64) -> ([ShardVitals; 2], Option<u64>, Option<u6
         let (shards, synced, probe) = vitals(ms);
         let synced = synced.map(at);
         let probe = probe.map(at);
-        tested.pulse.tick(
+        tested.heartbeat.tick(
             now(ms),
             Vitals {
                 shards: &shards,
@@ -281,7 +287,7 @@ fn stuck_after(vitals: impl Fn(u64) -> ([ShardVitals; 2], Option<u64>, Option<u6
         );
     }
 
-    tested.pulse.condition.stuck.clone()
+    tested.heartbeat.condition.stuck.clone()
 }
 
 #[test]
@@ -368,17 +374,17 @@ fn a_peer_that_does_not_hear_this_node_is_down() {
     assert_eq!(tested.alive(1, 0), [LivenessChange::Up]);
 
     tested
-        .pulse
+        .heartbeat
         .heard(PEER, BootId(1), deaf(true), now(10), &mut tested.beats);
     assert_eq!(tested.told(), [LivenessChange::Down]);
 
     tested
-        .pulse
+        .heartbeat
         .heard(PEER, BootId(2), deaf(true), now(20), &mut tested.beats);
     assert_eq!(tested.told(), []);
 
     tested
-        .pulse
+        .heartbeat
         .heard(PEER, BootId(2), deaf(false), now(30), &mut tested.beats);
     assert_eq!(tested.told(), [LivenessChange::Up]);
 }
@@ -387,7 +393,7 @@ fn a_peer_that_does_not_hear_this_node_is_down() {
 fn an_unheard_peer_is_notified_only_after_a_full_timeout() {
     let mut tested = Tested::new();
     let mut is_told = |ms| {
-        tested.pulse.tick(now(ms), WELL, &mut tested.beats);
+        tested.heartbeat.tick(now(ms), WELL, &mut tested.beats);
         let said = tested.beats.drain(..).find_map(|beat| match beat {
             HeartbeatAction::Send { sign, .. } => Some(sign.deaf),
             HeartbeatAction::Notify { .. } | HeartbeatAction::RoundTrip { .. } => None,
@@ -402,7 +408,7 @@ fn an_unheard_peer_is_notified_only_after_a_full_timeout() {
 
     tested.alive(1, 1050);
     let mut is_told = |ms| {
-        tested.pulse.tick(now(ms), WELL, &mut tested.beats);
+        tested.heartbeat.tick(now(ms), WELL, &mut tested.beats);
         tested
             .beats
             .drain(..)
@@ -419,7 +425,7 @@ fn an_unheard_peer_is_notified_only_after_a_full_timeout() {
 fn health_is_reported_on_change_and_before_the_peer_is_up() {
     let mut tested = Tested::new();
     tested
-        .pulse
+        .heartbeat
         .heard(PEER, BootId(1), sign(&[3]), now(0), &mut tested.beats);
 
     let stuck = LivenessChange::Condition(sign(&[3]).condition);
@@ -436,12 +442,12 @@ fn health_is_reported_on_change_and_before_the_peer_is_up() {
     assert_eq!(core::mem::take(&mut tested.beats), told);
 
     tested
-        .pulse
+        .heartbeat
         .heard(PEER, BootId(1), sign(&[3]), now(1), &mut tested.beats);
     assert_eq!(tested.beats, []);
 
     tested
-        .pulse
+        .heartbeat
         .heard(PEER, BootId(1), sign(&[]), now(2), &mut tested.beats);
     assert_eq!(tested.beats.len(), 1);
 }
@@ -457,7 +463,7 @@ fn the_round_trip_time_excludes_the_time_that_the_peer_held_the_echo() {
             ..sign(&[])
         };
         tested
-            .pulse
+            .heartbeat
             .heard(PEER, BootId(1), sign, now(at_ms), &mut tested.beats);
 
         let took = tested.beats.drain(..).filter_map(|beat| match beat {
@@ -468,7 +474,7 @@ fn the_round_trip_time_excludes_the_time_that_the_peer_held_the_echo() {
     };
 
     let goes = |tested: &mut Tested, at_ms| {
-        tested.pulse.tick(now(at_ms), WELL, &mut tested.beats);
+        tested.heartbeat.tick(now(at_ms), WELL, &mut tested.beats);
         let signs = tested.beats.drain(..).filter_map(|beat| match beat {
             HeartbeatAction::Send { sign, .. } => Some((sign.sent, sign.echo)),
             HeartbeatAction::Notify { .. } | HeartbeatAction::RoundTrip { .. } => None,
@@ -541,7 +547,7 @@ fn a_disk_becomes_slow_after_seconds_of_overdue_fsyncs_and_recovers_as_slowly() 
             IDLE,
         ];
 
-        tested.pulse.tick(
+        tested.heartbeat.tick(
             now(*ms),
             Vitals {
                 shards: &shards,
@@ -550,7 +556,7 @@ fn a_disk_becomes_slow_after_seconds_of_overdue_fsyncs_and_recovers_as_slowly() 
             &mut tested.beats,
         );
 
-        tested.pulse.condition.slow
+        tested.heartbeat.condition.slow
     };
     let slow: Vec<u64> = (0..30_000).step_by(100).filter(is_slow).collect();
 
@@ -563,12 +569,12 @@ fn a_disk_becomes_slow_after_seconds_of_overdue_fsyncs_and_recovers_as_slowly() 
 #[test]
 fn a_stop_is_announced_at_once() {
     let Tested {
-        mut pulse,
+        mut heartbeat,
         mut beats,
     } = Tested::new();
-    pulse.tick(now(0), WELL, &mut beats);
-    assert!(pulse.condition().is_healthy());
-    pulse.announce_stop(at(1));
-    pulse.tick(now(1), WELL, &mut beats);
-    assert!(!pulse.condition().is_healthy());
+    heartbeat.tick(now(0), WELL, &mut beats);
+    assert!(heartbeat.condition().is_healthy());
+    heartbeat.announce_stop(at(1));
+    heartbeat.tick(now(1), WELL, &mut beats);
+    assert!(!heartbeat.condition().is_healthy());
 }

@@ -47,14 +47,14 @@ impl Partition {
         let with_records = partition
             .adding()
             .filter(|node| !changes.witnesses.contains(node));
-        let newcomer = |node| AddingReplica {
+        let adding = |node| AddingReplica {
             node,
             is_former: changes.former.contains(&node),
             begun_with: before(node).and_then(|known| known.begun_with),
-            assignment_epoch: Some(changes.wish),
+            assignment_epoch: Some(changes.assignment_epoch),
         };
 
-        self.adding_replicas = with_records.map(newcomer).collect();
+        self.adding_replicas = with_records.map(adding).collect();
 
         // Tombstone removal may have been waiting for a reassignment to end.
         self.compaction.check_soon();
@@ -69,10 +69,10 @@ impl Partition {
         from: Index,
         context: &mut Context<'_, '_, P>,
     ) -> bool {
-        let Some(newcomer) = self
+        let Some(adding) = self
             .adding_replicas
             .iter_mut()
-            .find(|newcomer| newcomer.node == to)
+            .find(|adding| adding.node == to)
         else {
             return true;
         };
@@ -91,23 +91,23 @@ impl Partition {
         }
 
         if from == tail.start().previous.index.next() {
-            newcomer.begun_with = Some(rule.tombstones_before);
+            adding.begun_with = Some(rule.tombstones_before);
         }
 
         let lacks_tombstones = from <= rule.through && rule.tombstones_before > Offset::ZERO;
-        let is_old = newcomer
+        let is_old = adding
             .begun_with
-            .map_or(newcomer.is_former, |then| then != rule.tombstones_before);
+            .map_or(adding.is_former, |then| then != rule.tombstones_before);
         if !(lacks_tombstones && is_old) {
             return true;
         }
 
-        if let Some(wish) = newcomer.assignment_epoch.take() {
+        if let Some(assignment_epoch) = adding.assignment_epoch.take() {
             let report = RebuildStep {
                 id: self.topic,
                 index: self.index,
                 node: to,
-                assignment_epoch: wish,
+                assignment_epoch,
                 fate: ReplicaFate::Outdated,
             };
             context.effect(Effect::Report(Box::new(ControllerCommand::ReportReplica(

@@ -66,7 +66,7 @@ impl Shard {
 
         let limit = now.monotonic + self.config.timings.drain_limit;
         let next = now.monotonic;
-        let untouched = Some(GroupId::COORDINATOR);
+        let untouched = Some(GroupId::METADATA);
         self.drain = Some(Drain::Waiting(Window {
             limit,
             next,
@@ -106,7 +106,7 @@ impl Shard {
 
         let rest = self
             .groups
-            .range(window.untouched.unwrap_or(GroupId::COORDINATOR)..);
+            .range(window.untouched.unwrap_or(GroupId::METADATA)..);
         let mut led = rest
             .clone()
             .filter(|(_, replica)| replica.group.leading.is_some())
@@ -205,10 +205,10 @@ fn holds_up_drain(replica: &Replica, alive: &BTreeSet<NodeId>) -> bool {
     let Some(status) = replica.group.status() else {
         return false;
     };
-    let has_heir = || {
+    let has_candidate = || {
         status.voting_followers().iter().any(|follower| {
             alive.contains(&follower.node) && !replica.group.is_witness(follower.node)
         })
     };
-    (status.leads() && has_heir()) || replica.kind.has_writers()
+    (status.leads() && has_candidate()) || replica.kind.has_writers()
 }

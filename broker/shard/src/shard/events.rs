@@ -192,7 +192,7 @@ impl Shard {
                     controller.handle_command(request, &command, deadline, context);
                 };
                 let mut is_here = false;
-                self.touch(now, GroupId::COORDINATOR, effects, |replica, turn| {
+                self.touch(now, GroupId::METADATA, effects, |replica, turn| {
                     is_here = replica.with_controller(turn, handle);
                 });
 

@@ -98,12 +98,12 @@ fn successor<P>(
         turn.admission.disk != DiskSpace::Enough
             || is_near && (is_stopped || is_willing_to_lead(follower.node, image, turn.peers))
     };
-    let heirs = status
+    let candidates = status
         .voting_followers()
         .into_iter()
         .filter(|follower| suits(follower.node) && is_worth_it(follower));
 
-    heirs
+    candidates
         .max_by_key(|follower| (leader_priority(image, follower.node), follower.matched))
         .map(|follower| follower.node)
 }

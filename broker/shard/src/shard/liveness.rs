@@ -23,7 +23,7 @@ impl Shard {
         self.update_cleanup_hold();
 
         // The controller may wait for this broker's progress or options.
-        if let Some(replica) = self.groups.get_mut(&GroupId::COORDINATOR) {
+        if let Some(replica) = self.groups.get_mut(&GroupId::METADATA) {
             self.dirty.add(&mut replica.group, Change::Any);
         }
 

@@ -23,7 +23,7 @@ impl Shard {
     /// Publishes the cluster metadata to the rest of the broker if it changed, and updates this shard's replicas to
     /// match.
     pub(crate) fn publish_image<P>(&mut self, now: Now, effects: &mut Vec<Effect<P>>) {
-        let Some(replica) = self.groups.get(&GroupId::COORDINATOR) else {
+        let Some(replica) = self.groups.get(&GroupId::METADATA) else {
             return;
         };
 
@@ -186,7 +186,7 @@ impl Shard {
     /// Updates the metadata group's desired membership. Every broker is a member, so that it has its own copy of the
     /// metadata even when other brokers are unreachable.
     fn follow_brokers(&mut self, image: &MetadataImage) {
-        let group = GroupId::COORDINATOR;
+        let group = GroupId::METADATA;
         if image.feature_level >= MOVES_LEVEL
             && let Some(replica) = self.groups.get_mut(&group)
             && replica.group.follow_brokers(image)
@@ -275,12 +275,12 @@ impl Shard {
             return None;
         }
 
-        let wish = partition.changes.as_ref()?.wish;
+        let assignment_epoch = partition.changes.as_ref()?.assignment_epoch;
         let report = RebuildStep {
             id: topic.id,
             index,
             node,
-            assignment_epoch: wish,
+            assignment_epoch,
             fate: ReplicaFate::Gone,
         };
         partition

@@ -35,7 +35,7 @@ impl Shard {
     #[must_use]
     pub fn controller(&self) -> Option<NodeId> {
         self.groups
-            .get(&GroupId::COORDINATOR)?
+            .get(&GroupId::METADATA)?
             .group
             .status()?
             .leader()
@@ -141,7 +141,7 @@ impl Shard {
         let has_applied =
             |leader| leader == self.config.node || self.peers.applied_change(leader) >= change;
 
-        id == GroupId::COORDINATOR
+        id == GroupId::METADATA
             || replica.group.status().is_some_and(|status| {
                 status.leader().is_some_and(has_applied) && status.has_entry_of_term()
             })

@@ -27,7 +27,7 @@ impl DirtyGroups {
             return;
         }
 
-        if group.id == GroupId::COORDINATOR {
+        if group.id == GroupId::METADATA {
             self.0.push_front(group.id);
         } else {
             self.0.push_back(group.id);
@@ -44,7 +44,7 @@ impl Shard {
     pub(super) fn end_turn<P>(&mut self, now: Now, effects: &mut Vec<Effect<P>>) {
         while let Some(id) = self.dirty.0.pop_front() {
             self.flush_group(now, id, effects);
-            if id == GroupId::COORDINATOR {
+            if id == GroupId::METADATA {
                 self.publish_image(now, effects);
             }
         }

@@ -128,7 +128,7 @@ pub enum ControllerCommand {
         /// The end of the leader's log, which is recorded if the report completes an unsafe recovery.
         end: Offset,
         /// The assignment epoch (the partition's reassignment counter) of the completed reassignment: see
-        /// [`raftline_proto::metadata::ReplicaChanges::wish`].
+        /// [`raftline_proto::metadata::ReplicaChanges::assignment_epoch`].
         assignment_epoch: u64,
     },
     /// A broker's notice that a replica must be rebuilt, or that the old replica is deleted and a new one can be added.

@@ -263,7 +263,7 @@ pub struct CopyCheck {
     pub topic: TopicId,
     pub index: PartitionIndex,
     /// The assignment epoch (the partition's reassignment counter) of the waiting
-    /// reassignment: see [`raftline_proto::metadata::ReplicaChanges::wish`].
+    /// reassignment: see [`raftline_proto::metadata::ReplicaChanges::assignment_epoch`].
     pub assignment: u64,
     /// The term in which the requesting replica leads.
     pub term: Term,

@@ -104,7 +104,7 @@ impl<'a> PartitionView<'a> {
         self.record
             .changes
             .as_ref()
-            .map_or(0, |changes| changes.wish)
+            .map_or(0, |changes| changes.assignment_epoch)
     }
 
     /// Returns the balancer's mark, if the balancer made the partition's last reassignment.

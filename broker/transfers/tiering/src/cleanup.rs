@@ -271,7 +271,7 @@ fn recoveries_of(
     expiry: Expiry,
 ) -> BTreeMap<(GroupId, u64), Timestamp> {
     let now = expiry.is_clock_trusted.then_some(expiry.now);
-    let metadata = (image.recoveries > 0).then_some((GroupId::COORDINATOR, image.recoveries));
+    let metadata = (image.recoveries > 0).then_some((GroupId::METADATA, image.recoveries));
 
     image
         .topics

@@ -68,7 +68,7 @@ impl World {
 
             let joining = before.joining.iter().chain(&coming).copied().collect();
             let leaving = held.difference(&wanted).copied().collect();
-            let wishes = before
+            let assignments = before
                 .assignments
                 .iter()
                 .cloned()
@@ -79,7 +79,7 @@ impl World {
                 leaving,
                 joining,
                 replicas: wanted,
-                assignments: wishes,
+                assignments,
                 ..before
             };
 
@@ -126,11 +126,11 @@ impl World {
 
         let last = self.placement.assignments.len();
         if self.calm || self.random.chance(300) {
-            self.nodes[node].wish = last;
+            self.nodes[node].assignment_epoch = last;
         }
 
-        let wish = self.nodes[node].wish;
-        let wanted = wish
+        let assignment_epoch = self.nodes[node].assignment_epoch;
+        let wanted = assignment_epoch
             .checked_sub(1)
             .map(|nth| &self.placement.assignments[nth]);
         let Some(voters) = wanted.map(|wanted| wanted.iter().copied().collect::<Vec<_>>()) else {
@@ -138,7 +138,7 @@ impl World {
         };
 
         let target = Membership {
-            wish: wish as u64,
+            assignment_epoch: assignment_epoch as u64,
             ..Membership::of_voters(voters.clone())
         };
         let (pursuit, done) = self.nodes[node]
@@ -152,13 +152,19 @@ impl World {
         if pursuit == Pursuit::Settled && !self.placement.is_settled() {
             let delay = self.random.below(5_000);
             let term = self.nodes[node].replica.raft.term();
-            self.after(delay, WorldEvent::Settled { wish, term });
+            self.after(
+                delay,
+                WorldEvent::Settled {
+                    assignment_epoch,
+                    term,
+                },
+            );
         }
     }
 
     /// Simulates the controller learning that the assignment is complete, and deletes the leaving replicas.
-    pub fn settled(&mut self, wish: usize, term: Term) {
-        if wish != self.placement.assignments.len() {
+    pub fn settled(&mut self, assignment_epoch: usize, term: Term) {
+        if assignment_epoch != self.placement.assignments.len() {
             return;
         }
 

@@ -65,7 +65,7 @@ pub enum WorldEvent {
     Change,
     Move,
     Settled {
-        wish: usize,
+        assignment_epoch: usize,
         term: Term,
     },
 }
@@ -78,7 +78,7 @@ pub struct Node {
     /// Per peer: the time of its last heartbeat, its boot number, and whether it counts as up.
     pub heard: BTreeMap<usize, (u64, u64, bool)>,
     /// The number of the latest reassignment that this node knows of.
-    pub wish: usize,
+    pub assignment_epoch: usize,
     /// The deadline that a wake-up is scheduled for.
     wake_at: Option<u64>,
 }
@@ -169,7 +169,7 @@ impl World {
                     boot: 0,
                     syncing: false,
                     heard: BTreeMap::new(),
-                    wish: 0,
+                    assignment_epoch: 0,
                     wake_at: None,
                 }
             })
@@ -325,7 +325,10 @@ impl World {
             WorldEvent::Transfer => self.transfer_one(),
             WorldEvent::Change => self.change_members(),
             WorldEvent::Move => self.move_replicas(),
-            WorldEvent::Settled { wish, term } => self.settled(wish, term),
+            WorldEvent::Settled {
+                assignment_epoch,
+                term,
+            } => self.settled(assignment_epoch, term),
         }
     }
 

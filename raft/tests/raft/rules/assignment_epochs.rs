@@ -12,9 +12,12 @@ fn group_never_returns_to_an_older_assignment_epoch() {
     tested.synced();
     tested.matched(A, tested.raft.term().get(), tested.raft.last().index.get());
 
-    let pursue = |tested: &mut TestReplica, wish, voters: Membership| {
+    let pursue = |tested: &mut TestReplica, assignment_epoch, voters: Membership| {
         let mut outputs = Vec::new();
-        let target = Membership { wish, ..voters };
+        let target = Membership {
+            assignment_epoch,
+            ..voters
+        };
         let pursuit = tested.raft.pursue(tested.now, &target, &mut outputs);
         (pursuit, outputs)
     };

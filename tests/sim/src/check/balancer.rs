@@ -178,7 +178,7 @@ mod tests {
             replicas: (1..=replicas).map(NodeId).collect(),
             changes: None,
         };
-        record.changes.get_or_insert_default().wish = assignment_epoch;
+        record.changes.get_or_insert_default().assignment_epoch = assignment_epoch;
 
         let mark = MoveMark {
             assignment_epoch,

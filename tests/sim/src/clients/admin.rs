@@ -43,7 +43,7 @@ impl Admin {
         self.commands.is_empty()
     }
 
-    pub(super) fn wake(&mut self, around: &mut ClientEnv<'_>, wishes: &mut ClientOutput) {
+    pub(super) fn wake(&mut self, around: &mut ClientEnv<'_>, output: &mut ClientOutput) {
         let overdue = self
             .in_flight
             .is_none_or(|(_, since)| since + around.timeout <= around.now);
@@ -55,14 +55,14 @@ impl Admin {
             let to = around.node_or_any(self.leader.take());
             self.next_tag += 1;
             self.in_flight = Some((self.next_tag, around.now));
-            wishes.calls.push(Call {
+            output.calls.push(Call {
                 tag: self.next_tag,
                 to,
                 ask: Request::Controller(command.clone()),
             });
         }
 
-        wishes.wake_at(around.now + around.timeout);
+        output.wake_at(around.now + around.timeout);
     }
 
     pub(super) fn on_response(
@@ -70,7 +70,7 @@ impl Admin {
         tag: u64,
         reply: Option<OutReply>,
         around: &mut ClientEnv<'_>,
-        wishes: &mut ClientOutput,
+        output: &mut ClientOutput,
     ) {
         if self.in_flight.is_none_or(|(asked, _)| asked != tag) {
             return;
@@ -85,7 +85,7 @@ impl Admin {
         // flight.
         let goes_on =
             around.faults_ended && matches!(reply, Some(OutReply::Shard(Reply::Controller(Ok(_)))));
-        wishes.wake_at(if goes_on {
+        output.wake_at(if goes_on {
             around.now
         } else {
             around.now + pause
@@ -127,7 +127,7 @@ impl Admin {
                 | ControllerError::UnknownReference { .. }
                 | ControllerError::SchemaIdTaken { .. }
                 | ControllerError::LimitExceeded { .. } => {
-                    wishes.violation = Some(format!("the operator is told {error:?}"));
+                    output.violation = Some(format!("the operator is told {error:?}"));
                 }
             },
             _ => {}

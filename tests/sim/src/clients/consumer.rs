@@ -97,7 +97,7 @@ impl Consumer {
         self.next
     }
 
-    pub(super) fn wake(&mut self, around: &mut ClientEnv<'_>, wishes: &mut ClientOutput) {
+    pub(super) fn wake(&mut self, around: &mut ClientEnv<'_>, output: &mut ClientOutput) {
         if let Some(PendingFetch { since, .. }) = self.in_flight
             && since + around.timeout + WAIT <= around.now
         {
@@ -106,17 +106,17 @@ impl Consumer {
         }
 
         if self.in_flight.is_none() && self.ask_at <= around.now {
-            self.ask(around, wishes);
+            self.ask(around, output);
         }
 
-        wishes.wake_at(if self.in_flight.is_some() {
+        output.wake_at(if self.in_flight.is_some() {
             around.now + around.timeout + WAIT
         } else {
             self.ask_at
         });
     }
 
-    fn ask(&mut self, around: &mut ClientEnv<'_>, wishes: &mut ClientOutput) {
+    fn ask(&mut self, around: &mut ClientEnv<'_>, output: &mut ClientOutput) {
         let to = around.node_or_any(self.leader);
         self.leader = Some(to);
         self.next_tag += 1;
@@ -131,7 +131,7 @@ impl Consumer {
                 group: self.group,
                 query: OffsetQuery::EndOfTerm(epoch),
             };
-            wishes.calls.push(Call {
+            output.calls.push(Call {
                 tag: self.next_tag,
                 to,
                 ask,
@@ -163,7 +163,7 @@ impl Consumer {
             to,
         });
 
-        wishes.calls.push(Call {
+        output.calls.push(Call {
             tag: self.next_tag,
             to,
             ask,
@@ -175,7 +175,7 @@ impl Consumer {
         tag: u64,
         reply: Option<OutReply>,
         around: &mut ClientEnv<'_>,
-        wishes: &mut ClientOutput,
+        output: &mut ClientOutput,
     ) {
         let Some(PendingFetch { to, .. }) = self.in_flight.filter(|under_way| under_way.tag == tag)
         else {
@@ -184,7 +184,7 @@ impl Consumer {
 
         self.in_flight = None;
         self.ask_at = around.backoff();
-        wishes.wake_at(self.ask_at);
+        output.wake_at(self.ask_at);
 
         if let Some(OutReply::Shard(Reply::Fetched(Err(FetchError::NotLeader { term, .. })))) =
             &reply
@@ -193,11 +193,11 @@ impl Consumer {
         }
 
         match reply {
-            Some(OutReply::Fetched(fetched)) => self.read(&fetched.batches, wishes),
+            Some(OutReply::Fetched(fetched)) => self.read(&fetched.batches, output),
             Some(OutReply::Shard(Reply::Fetched(Ok(_)))) => {}
             Some(OutReply::EndOfTerm { found, start }) => {
                 self.validated = Some(to);
-                self.validate(found.map_or(start, |(_, end)| end), wishes);
+                self.validate(found.map_or(start, |(_, end)| end), output);
             }
             // After an error from a follower, go back to the known leader.
             Some(OutReply::Shard(Reply::Fetched(Err(error))))
@@ -205,7 +205,7 @@ impl Consumer {
                     && !matches!(error, FetchError::OffsetOutOfRange { .. }) => {}
             Some(OutReply::Shard(Reply::Fetched(Err(error)) | Reply::Offset(Err(error)))) => {
                 self.validated = None;
-                self.on_error(&error, wishes);
+                self.on_error(&error, output);
             }
             _ => self.leader = None,
         }
@@ -213,16 +213,16 @@ impl Consumer {
 
     /// Fails the run if `end`, the end offset of the last leader epoch read, is below the consumer's position. That
     /// would mean that records were lost after they were consumed.
-    fn validate(&self, end: Offset, wishes: &mut ClientOutput) {
+    fn validate(&self, end: Offset, output: &mut ClientOutput) {
         if end < self.next {
-            wishes.violation = Some(format!(
+            output.violation = Some(format!(
                 "a consumer of group {} at offset {} is told that its leader's part of the log ends at {end}",
                 self.group, self.next
             ));
         }
     }
 
-    fn read(&mut self, parts: &[Bytes], wishes: &mut ClientOutput) {
+    fn read(&mut self, parts: &[Bytes], output: &mut ClientOutput) {
         for part in parts {
             let mut rest = part.clone();
             while let Some(next) = batch::next(&rest) {
@@ -236,7 +236,7 @@ impl Consumer {
                             .zip(self.known_term)
                             .filter(|(served, known)| served > known)
                         {
-                            wishes.violation = Some(format!(
+                            output.violation = Some(format!(
                                 "a consumer of group {} that knows leader epoch {known} was served records of epoch {served}",
                                 self.group
                             ));
@@ -246,7 +246,7 @@ impl Consumer {
                         rest = rest.slice(length..);
                     }
                     Err(error) => {
-                        wishes.violation = Some(format!(
+                        output.violation = Some(format!(
                             "a consumer of group {} was served garbage: {error}",
                             self.group
                         ));
@@ -257,7 +257,7 @@ impl Consumer {
         }
     }
 
-    fn on_error(&mut self, error: &FetchError, wishes: &mut ClientOutput) {
+    fn on_error(&mut self, error: &FetchError, output: &mut ClientOutput) {
         match error {
             FetchError::NotLeader { leader, .. } => self.leader = *leader,
             // A replica that cannot read its log is closed, which is checked elsewhere. Another one will lead soon.
@@ -274,7 +274,7 @@ impl Consumer {
             }
             // The consumer only uses offsets and terms that it got from the cluster, so these errors are bugs.
             FetchError::OffsetOutOfRange { .. } | FetchError::UnknownTerm { .. } => {
-                wishes.violation = Some(format!(
+                output.violation = Some(format!(
                     "a consumer of group {} at offset {} is told {error:?}",
                     self.group, self.next
                 ));

@@ -50,14 +50,14 @@ impl CounterUser {
         self.final_commands >= FINAL_COMMANDS && self.has_final_answer
     }
 
-    pub(super) fn wake(&mut self, around: &mut ClientEnv<'_>, wishes: &mut ClientOutput) {
+    pub(super) fn wake(&mut self, around: &mut ClientEnv<'_>, output: &mut ClientOutput) {
         if self.is_done() {
             return;
         }
         if let Some(attempt) = self.in_flight
             && around.now < attempt.since + around.timeout
         {
-            return wishes.wake_at(attempt.since + around.timeout);
+            return output.wake_at(attempt.since + around.timeout);
         }
 
         let request = self.next_request(around);
@@ -70,12 +70,12 @@ impl CounterUser {
             since: around.now,
             is_query,
         });
-        wishes.calls.push(Call {
+        output.calls.push(Call {
             tag: self.tag,
             to,
             ask: Request::Counter(Box::new(request)),
         });
-        wishes.wake_at(around.now + around.timeout);
+        output.wake_at(around.now + around.timeout);
     }
 
     pub(super) fn on_response(
@@ -83,7 +83,7 @@ impl CounterUser {
         tag: u64,
         response: Option<Response>,
         around: &mut ClientEnv<'_>,
-        wishes: &mut ClientOutput,
+        output: &mut ClientOutput,
     ) {
         let Some(attempt) = self.in_flight.take_if(|_| tag == self.tag) else {
             return;
@@ -111,7 +111,7 @@ impl CounterUser {
         } else {
             self.pause
         };
-        wishes.wake_at(around.now + around.rng.around(pause));
+        output.wake_at(around.now + around.rng.around(pause));
     }
 
     fn next_request(&self, around: &mut ClientEnv<'_>) -> messages::Request {

@@ -137,7 +137,7 @@ impl Member {
         self.needs_full_heartbeat = true;
     }
 
-    pub(super) fn wake(&mut self, around: &mut ClientEnv<'_>, wishes: &mut ClientOutput) {
+    pub(super) fn wake(&mut self, around: &mut ClientEnv<'_>, output: &mut ClientOutput) {
         if self.is_done {
             return;
         }
@@ -168,14 +168,14 @@ impl Member {
                 until,
             });
 
-            wishes.calls.push(Call {
+            output.calls.push(Call {
                 tag: self.next_tag,
                 to,
                 ask: Request::Group(Box::new(request)),
             });
         }
 
-        wishes.wake_at(
+        output.wake_at(
             self.in_flight
                 .map_or(self.act_at, |under_way| under_way.until),
         );
@@ -372,7 +372,7 @@ impl Member {
         tag: u64,
         answer: Option<Answer>,
         around: &mut ClientEnv<'_>,
-        wishes: &mut ClientOutput,
+        output: &mut ClientOutput,
     ) {
         if self.in_flight.is_none_or(|under_way| under_way.tag != tag) {
             return;
@@ -385,7 +385,7 @@ impl Member {
                 self.successes += u32::from(around.faults_ended);
                 self.take(response, around);
             }
-            Some(Err(error)) => self.on_error(error, around, wishes),
+            Some(Err(error)) => self.on_error(error, around, output),
             None => {
                 self.coordinator = None;
                 self.discard_uncertain_state();
@@ -393,7 +393,7 @@ impl Member {
         }
 
         if !self.is_done {
-            wishes.wake_at(self.act_at);
+            output.wake_at(self.act_at);
         }
     }
 
@@ -469,7 +469,7 @@ impl Member {
         &mut self,
         error: GroupError,
         around: &mut ClientEnv<'_>,
-        wishes: &mut ClientOutput,
+        output: &mut ClientOutput,
     ) {
         match error {
             GroupError::MemberIdRequired { member_id } => {
@@ -495,7 +495,7 @@ impl Member {
                 }
                 self.reset_membership();
             }
-            _ => wishes.violation = Some(format!("{} is told: {error}", self.describe())),
+            _ => output.violation = Some(format!("{} is told: {error}", self.describe())),
         }
     }
 }

@@ -45,7 +45,7 @@ impl OffsetProber {
         }
     }
 
-    pub(super) fn wake(&mut self, around: &mut ClientEnv<'_>, wishes: &mut ClientOutput) {
+    pub(super) fn wake(&mut self, around: &mut ClientEnv<'_>, output: &mut ClientOutput) {
         if around.faults_ended {
             return;
         }
@@ -66,13 +66,13 @@ impl OffsetProber {
         self.next_tag += 1;
         let known = self.leader.filter(|_| around.rng.hit(Odds::percent(70)));
         let to = around.node_or_any(known);
-        wishes.calls.push(Call {
+        output.calls.push(Call {
             tag: self.next_tag,
             to,
             ask,
         });
 
-        wishes.wake_at(around.now + around.rng.around(self.pause));
+        output.wake_at(around.now + around.rng.around(self.pause));
     }
 
     fn read(&self, from: Offset, around: &mut ClientEnv<'_>) -> Request {

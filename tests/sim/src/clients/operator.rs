@@ -37,7 +37,7 @@ impl Operator {
         self.answer.take()
     }
 
-    pub(super) fn wake(&mut self, around: &mut ClientEnv<'_>, wishes: &mut ClientOutput) {
+    pub(super) fn wake(&mut self, around: &mut ClientEnv<'_>, output: &mut ClientOutput) {
         let Some(command) = &self.command else { return };
 
         if self
@@ -47,14 +47,14 @@ impl Operator {
             let to = around.node_or_any(self.leader.take());
             self.next_tag += 1;
             self.in_flight = Some((self.next_tag, around.now));
-            wishes.calls.push(Call {
+            output.calls.push(Call {
                 tag: self.next_tag,
                 to,
                 ask: Request::Controller(command.clone()),
             });
         }
 
-        wishes.wake_at(around.now + around.timeout);
+        output.wake_at(around.now + around.timeout);
     }
 
     pub(super) fn on_response(
@@ -62,14 +62,14 @@ impl Operator {
         tag: u64,
         reply: Option<OutReply>,
         around: &mut ClientEnv<'_>,
-        wishes: &mut ClientOutput,
+        output: &mut ClientOutput,
     ) {
         if self.in_flight.is_none_or(|(asked, _)| asked != tag) {
             return;
         }
 
         self.in_flight = None;
-        wishes.wake_at(around.backoff());
+        output.wake_at(around.backoff());
         match reply {
             Some(OutReply::Shard(Reply::Controller(Err(ControllerError::NotLeader {
                 leader,

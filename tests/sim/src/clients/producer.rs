@@ -130,15 +130,15 @@ impl Producer {
         )
     }
 
-    pub(super) fn wake(&mut self, around: &mut ClientEnv<'_>, wishes: &mut ClientOutput) {
+    pub(super) fn wake(&mut self, around: &mut ClientEnv<'_>, output: &mut ClientOutput) {
         if self.habits.idempotent && self.id.is_none() {
-            self.ask_for_id(around, wishes);
+            self.ask_for_id(around, output);
             return;
         }
 
         self.handle_timeouts(around);
         self.create_batches(around);
-        self.send(around, wishes);
+        self.send(around, output);
 
         if !self.is_done(around) {
             let next = self
@@ -148,7 +148,7 @@ impl Producer {
                 .map(|sent| sent + around.timeout)
                 .min();
 
-            wishes.wake_at(
+            output.wake_at(
                 next.unwrap_or(self.next_batch_at)
                     .min(self.next_batch_at)
                     .max(around.now + STEP),
@@ -161,7 +161,7 @@ impl Producer {
         tag: u64,
         reply: Option<OutReply>,
         around: &mut ClientEnv<'_>,
-        wishes: &mut ClientOutput,
+        output: &mut ClientOutput,
     ) {
         if self.asking.is_some_and(|(asked, _)| asked == tag) {
             self.asking = None;
@@ -178,7 +178,7 @@ impl Producer {
                 _ => self.leader = None,
             }
 
-            wishes.wake_at(around.backoff());
+            output.wake_at(around.backoff());
             return;
         }
 
@@ -189,12 +189,12 @@ impl Producer {
         match reply {
             Some(OutReply::Shard(Reply::Produced(Ok(_)))) => {
                 self.acknowledged(number);
-                wishes.wake_at(around.now + STEP);
+                output.wake_at(around.now + STEP);
             }
             Some(OutReply::Shard(Reply::Produced(Err(error)))) => {
-                self.on_error(number, &error, around, wishes)
+                self.on_error(number, &error, around, output)
             }
-            _ => self.resend(number, None, AttemptOutcome::Unknown, around, wishes),
+            _ => self.resend(number, None, AttemptOutcome::Unknown, around, output),
         }
     }
 
@@ -202,7 +202,7 @@ impl Producer {
         around.faults_ended && self.is_satisfied()
     }
 
-    fn ask_for_id(&mut self, around: &mut ClientEnv<'_>, wishes: &mut ClientOutput) {
+    fn ask_for_id(&mut self, around: &mut ClientEnv<'_>, output: &mut ClientOutput) {
         if self
             .asking
             .is_none_or(|(_, since)| since + around.timeout <= around.now)
@@ -210,14 +210,14 @@ impl Producer {
             let to = around.node_or_any(self.leader.take());
             let tag = self.tag();
             self.asking = Some((tag, around.now));
-            wishes.calls.push(Call {
+            output.calls.push(Call {
                 tag,
                 to,
                 ask: Request::Controller(ControllerCommand::AllocateProducerIds),
             });
         }
 
-        wishes.wake_at(around.now + around.timeout);
+        output.wake_at(around.now + around.timeout);
     }
 
     /// Handles requests that have timed out. An idempotent producer resends its batches. A non-idempotent producer
@@ -324,10 +324,10 @@ impl Producer {
         builder.build()
     }
 
-    fn send(&mut self, around: &mut ClientEnv<'_>, wishes: &mut ClientOutput) {
+    fn send(&mut self, around: &mut ClientEnv<'_>, output: &mut ClientOutput) {
         if self.retry_at > around.now {
             if self.batches.iter().any(|batch| batch.sent.is_none()) {
-                wishes.wake_at(self.retry_at);
+                output.wake_at(self.retry_at);
             }
             return;
         }
@@ -356,7 +356,7 @@ impl Producer {
                 durability,
             };
 
-            wishes.calls.push(Call { tag, to, ask });
+            output.calls.push(Call { tag, to, ask });
         }
     }
 
@@ -379,17 +379,17 @@ impl Producer {
         number: u64,
         error: &ProduceError,
         around: &mut ClientEnv<'_>,
-        wishes: &mut ClientOutput,
+        output: &mut ClientOutput,
     ) {
         match error {
             ProduceError::NotLeader { leader, .. } => {
-                self.resend(number, *leader, AttemptOutcome::NotAppended, around, wishes);
+                self.resend(number, *leader, AttemptOutcome::NotAppended, around, output);
             }
             ProduceError::LeadershipLost { leader } => {
-                self.resend(number, *leader, AttemptOutcome::Unknown, around, wishes);
+                self.resend(number, *leader, AttemptOutcome::Unknown, around, output);
             }
             ProduceError::TimedOut => {
-                self.resend(number, self.leader, AttemptOutcome::Unknown, around, wishes)
+                self.resend(number, self.leader, AttemptOutcome::Unknown, around, output)
             }
             ProduceError::Busy
             | ProduceError::TooManyProducers
@@ -401,19 +401,19 @@ impl Producer {
                     self.leader,
                     AttemptOutcome::NotAppended,
                     around,
-                    wishes,
+                    output,
                 );
             }
             ProduceError::ReadOnly if self.habits.source_id.is_some() => {
-                self.resend(number, None, AttemptOutcome::NotAppended, around, wishes)
+                self.resend(number, None, AttemptOutcome::NotAppended, around, output)
             }
             ProduceError::UnknownGroup => {
-                self.resend(number, None, AttemptOutcome::NotAppended, around, wishes)
+                self.resend(number, None, AttemptOutcome::NotAppended, around, output)
             }
             // An earlier batch was rejected or lost, this attempt is a delayed one, or the leader was deposed without
             // noticing. The checkers decide whether the error is legitimate.
             ProduceError::OutOfOrderSequence { .. } => {
-                self.resend(number, None, AttemptOutcome::NotAppended, around, wishes);
+                self.resend(number, None, AttemptOutcome::NotAppended, around, output);
             }
             ProduceError::ProducerFenced { .. }
             | ProduceError::TooLarge { .. }
@@ -421,7 +421,7 @@ impl Producer {
             | ProduceError::Unverified
             | ProduceError::ReadOnly
             | ProduceError::TransactionState => {
-                wishes.violation = Some(format!("{} is told {error:?}", self.describe()));
+                output.violation = Some(format!("{} is told {error:?}", self.describe()));
             }
         }
     }
@@ -432,7 +432,7 @@ impl Producer {
         leader: Option<NodeId>,
         outcome: AttemptOutcome,
         around: &mut ClientEnv<'_>,
-        wishes: &mut ClientOutput,
+        output: &mut ClientOutput,
     ) {
         if !self.batches.iter().any(|batch| batch.number == number) {
             return;
@@ -449,7 +449,7 @@ impl Producer {
             }
         }
 
-        wishes.wake_at(self.retry_at.max(around.now + STEP));
+        output.wake_at(self.retry_at.max(around.now + STEP));
     }
 }
 

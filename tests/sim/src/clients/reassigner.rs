@@ -62,7 +62,7 @@ impl Reassigner {
         }
     }
 
-    pub(super) fn wake(&mut self, around: &mut ClientEnv<'_>, wishes: &mut ClientOutput) {
+    pub(super) fn wake(&mut self, around: &mut ClientEnv<'_>, output: &mut ClientOutput) {
         if around.faults_ended {
             return;
         }
@@ -75,14 +75,14 @@ impl Reassigner {
 
         for command in voters.into_iter().chain([self.draw_move(around)]) {
             self.next_tag += 1;
-            wishes.calls.push(Call {
+            output.calls.push(Call {
                 tag: self.next_tag,
                 to,
                 ask: Request::Controller(command),
             });
         }
 
-        wishes.wake_at(around.now + around.rng.around(self.pause));
+        output.wake_at(around.now + around.rng.around(self.pause));
     }
 
     fn draw_move(&self, around: &mut ClientEnv<'_>) -> ControllerCommand {
@@ -130,11 +130,11 @@ impl Reassigner {
         &mut self,
         reply: Option<OutReply>,
         around: &ClientEnv<'_>,
-        wishes: &mut ClientOutput,
+        output: &mut ClientOutput,
     ) {
         // The full pause applies only after an accepted command.
         if !matches!(reply, Some(OutReply::Shard(Reply::Controller(Ok(_))))) {
-            wishes.wake_at(around.now + self.pause / 32);
+            output.wake_at(around.now + self.pause / 32);
         }
 
         self.leader = match reply {

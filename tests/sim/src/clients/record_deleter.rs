@@ -32,7 +32,7 @@ impl RecordDeleter {
         }
     }
 
-    pub(super) fn wake(&mut self, around: &mut ClientEnv<'_>, wishes: &mut ClientOutput) {
+    pub(super) fn wake(&mut self, around: &mut ClientEnv<'_>, output: &mut ClientOutput) {
         if around.faults_ended {
             return;
         }
@@ -48,13 +48,13 @@ impl RecordDeleter {
             group: self.group,
             up_to,
         };
-        wishes.calls.push(Call {
+        output.calls.push(Call {
             tag: self.next_tag,
             to,
             ask,
         });
 
-        wishes.wake_at(around.now + around.rng.around(self.pause));
+        output.wake_at(around.now + around.rng.around(self.pause));
     }
 
     pub(super) fn on_response(&mut self, reply: Option<OutReply>) {

@@ -91,7 +91,7 @@ impl RedisUser {
         }
     }
 
-    pub(super) fn wake(&mut self, around: &mut ClientEnv<'_>, wishes: &mut ClientOutput) {
+    pub(super) fn wake(&mut self, around: &mut ClientEnv<'_>, output: &mut ClientOutput) {
         if self.role != RedisRole::Splitter && self.is_done() {
             return;
         }
@@ -111,20 +111,20 @@ impl RedisUser {
                 .clone()
                 .and_then(|table| self.next_request(&table, around))
             else {
-                return wishes.wake_at(around.now + self.load.pause * 4);
+                return output.wake_at(around.now + self.load.pause * 4);
             };
 
             let follows = self.role != RedisRole::Reader || around.rng.coin();
             let to = around.node_or_any(self.leaders.remove(&group).filter(|_| follows));
             self.in_flight = Some((to, group, around.now));
-            wishes.calls.push(Call {
+            output.calls.push(Call {
                 tag: self.tag,
                 to,
                 ask,
             });
         }
 
-        wishes.wake_at(around.now + around.timeout);
+        output.wake_at(around.now + around.timeout);
     }
 
     pub(super) fn on_response(
@@ -132,7 +132,7 @@ impl RedisUser {
         tag: u64,
         response: Option<Response>,
         around: &mut ClientEnv<'_>,
-        wishes: &mut ClientOutput,
+        output: &mut ClientOutput,
     ) {
         let Some((node, group, _)) = self.in_flight.take_if(|_| tag == self.tag) else {
             return;
@@ -169,7 +169,7 @@ impl RedisUser {
         }
 
         self.leaders.extend(is_answered.then_some((group, node)));
-        wishes.wake_at(around.now + pause.max(Duration::from_millis(1)));
+        output.wake_at(around.now + pause.max(Duration::from_millis(1)));
     }
 
     fn next_request(
@@ -205,7 +205,7 @@ impl RedisUser {
                 slot,
                 phase,
             };
-            Some((GroupId::COORDINATOR, Request::Controller(command)))
+            Some((GroupId::METADATA, Request::Controller(command)))
         };
 
         if let RedisRole::Listener(own_tag) = self.role {

@@ -80,8 +80,8 @@ impl Registrar {
         }
     }
 
-    pub(super) fn wake(&mut self, around: &mut ClientEnv<'_>, wishes: &mut ClientOutput) {
-        wishes.violation = self.check_registrations(&around.schemas);
+    pub(super) fn wake(&mut self, around: &mut ClientEnv<'_>, output: &mut ClientOutput) {
+        output.violation = self.check_registrations(&around.schemas);
         if around.faults_ended {
             return;
         }
@@ -108,14 +108,14 @@ impl Registrar {
                 change,
             });
 
-            wishes.calls.push(Call {
+            output.calls.push(Call {
                 tag: self.next_tag,
                 to,
                 ask,
             });
         }
 
-        wishes.wake_at(around.now + around.timeout);
+        output.wake_at(around.now + around.timeout);
     }
 
     /// Returns an error message if an acknowledged registration was visible earlier and has since changed or
@@ -145,13 +145,13 @@ impl Registrar {
         tag: u64,
         reply: Option<OutReply>,
         around: &mut ClientEnv<'_>,
-        wishes: &mut ClientOutput,
+        output: &mut ClientOutput,
     ) {
         let Some((_, _, change)) = self.in_flight.take_if(|(asked, ..)| *asked == tag) else {
             return;
         };
 
-        wishes.wake_at(around.now + around.rng.around(self.pause));
+        output.wake_at(around.now + around.rng.around(self.pause));
         let Some(OutReply::Shard(Reply::Controller(result))) = reply else {
             return;
         };
@@ -182,7 +182,7 @@ impl Registrar {
                 _,
             ) => {}
             (other, change) => {
-                wishes.violation = Some(format!("who wants {change:?} is told {other:?}"));
+                output.violation = Some(format!("who wants {change:?} is told {other:?}"));
             }
         }
     }

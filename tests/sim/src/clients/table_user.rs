@@ -79,7 +79,7 @@ impl TableUser {
         (!self.is_done).then(|| format!("a {:?} of the table has not been served", self.role))
     }
 
-    pub(super) fn wake(&mut self, around: &mut ClientEnv<'_>, wishes: &mut ClientOutput) {
+    pub(super) fn wake(&mut self, around: &mut ClientEnv<'_>, output: &mut ClientOutput) {
         if self.is_done {
             return;
         }
@@ -97,14 +97,14 @@ impl TableUser {
             let to = around.node_or_any(leader);
             self.in_flight = Some((to, around.now));
 
-            wishes.calls.push(Call {
+            output.calls.push(Call {
                 tag: self.tag,
                 to,
                 ask: Request::Table(Box::new(operation)),
             });
         }
 
-        wishes.wake_at(around.now + around.timeout);
+        output.wake_at(around.now + around.timeout);
     }
 
     fn next_operation(&mut self, around: &mut ClientEnv<'_>) -> Operation {
@@ -182,7 +182,7 @@ impl TableUser {
         tag: u64,
         answer: Option<TableAnswer>,
         around: &mut ClientEnv<'_>,
-        wishes: &mut ClientOutput,
+        output: &mut ClientOutput,
     ) {
         let Some((node, _)) = self.in_flight.take_if(|_| tag == self.tag) else {
             return;
@@ -209,7 +209,7 @@ impl TableUser {
         self.in_flight =
             (pause > around.timeout).then(|| (node, around.now + (pause - around.timeout)));
         self.tag += 1;
-        wishes.wake_at(around.now + pause);
+        output.wake_at(around.now + pause);
     }
 
     fn learn(&mut self, outcome: Outcome) {

@@ -62,7 +62,7 @@ impl TopicAdmin {
         }
     }
 
-    pub(super) fn wake(&mut self, around: &mut ClientEnv<'_>, wishes: &mut ClientOutput) {
+    pub(super) fn wake(&mut self, around: &mut ClientEnv<'_>, output: &mut ClientOutput) {
         if around.faults_ended || (!self.what.deletes && self.number >= TOPICS_MAX) {
             return;
         }
@@ -76,7 +76,7 @@ impl TopicAdmin {
             self.next_tag += 1;
             self.tries += 1;
             self.in_flight = Some((self.next_tag, around.now));
-            wishes.calls.push(Call {
+            output.calls.push(Call {
                 tag: self.next_tag,
                 to,
                 ask: Request::Controller(command),
@@ -85,21 +85,21 @@ impl TopicAdmin {
             // Use a separate tag: the client ignores this response, and only the checkers examine it.
             self.next_tag += 1;
             let ask = Request::Controller(ControllerCommand::AllocateProducerIds);
-            wishes.calls.push(Call {
+            output.calls.push(Call {
                 tag: self.next_tag,
                 to,
                 ask,
             });
 
-            self.probe_all_nodes(around, wishes);
+            self.probe_all_nodes(around, output);
         }
 
-        wishes.wake_at(around.now + around.timeout);
+        output.wake_at(around.now + around.timeout);
     }
 
     /// Sends every node a request that alters the current topic without changing anything. The topic exists, so no node
     /// may answer that it is unknown, not even a former controller with outdated metadata.
-    fn probe_all_nodes(&mut self, around: &ClientEnv<'_>, wishes: &mut ClientOutput) {
+    fn probe_all_nodes(&mut self, around: &ClientEnv<'_>, output: &mut ClientOutput) {
         if !self.topic_exists() {
             return;
         }
@@ -113,7 +113,7 @@ impl TopicAdmin {
                 configs: BTreeMap::new(),
             });
 
-            wishes.calls.push(Call {
+            output.calls.push(Call {
                 tag: self.next_tag,
                 to: *to,
                 ask,
@@ -160,7 +160,7 @@ impl TopicAdmin {
         tag: u64,
         reply: Option<OutReply>,
         around: &mut ClientEnv<'_>,
-        wishes: &mut ClientOutput,
+        output: &mut ClientOutput,
     ) {
         if let Some(number) = self.asked.remove(&tag) {
             let unknown = matches!(
@@ -171,7 +171,7 @@ impl TopicAdmin {
             );
 
             if unknown && number == self.number && self.topic_exists() {
-                wishes.violation = Some(format!(
+                output.violation = Some(format!(
                     "who asks about topic {number}, which is there, is told that it is not"
                 ));
             }
@@ -183,13 +183,13 @@ impl TopicAdmin {
         }
 
         self.in_flight = None;
-        wishes.wake_at(around.backoff());
+        output.wake_at(around.backoff());
         let Some(OutReply::Shard(Reply::Controller(result))) = reply else {
             return;
         };
 
         match result {
-            Ok(_) => self.done(around, wishes),
+            Ok(_) => self.done(around, output),
             Err(ControllerError::NotLeader { leader }) => self.leader = leader,
             // The outcome is unknown, or not all brokers are registered yet, so retry.
             Err(
@@ -202,10 +202,10 @@ impl TopicAdmin {
             Err(ControllerError::UnknownTopic { .. })
                 if self.next == TopicChange::Delete && self.tries > 1 =>
             {
-                self.done(around, wishes);
+                self.done(around, output);
             }
             Err(error) => {
-                wishes.violation = Some(format!(
+                output.violation = Some(format!(
                     "who is to {:?} topic {} is told {error:?}",
                     self.next, self.number
                 ));
@@ -213,7 +213,7 @@ impl TopicAdmin {
         }
     }
 
-    fn done(&mut self, around: &mut ClientEnv<'_>, wishes: &mut ClientOutput) {
+    fn done(&mut self, around: &mut ClientEnv<'_>, output: &mut ClientOutput) {
         self.tries = 0;
         let is_new = self.next == TopicChange::Make;
         self.next = match self.next {
@@ -229,9 +229,9 @@ impl TopicAdmin {
 
         if is_new {
             // Probe immediately, while a just-deposed controller may still believe that it leads.
-            self.probe_all_nodes(around, wishes);
+            self.probe_all_nodes(around, output);
         }
-        wishes.wake = None;
-        wishes.wake_at(around.now + around.rng.around(self.what.pause));
+        output.wake = None;
+        output.wake_at(around.now + around.rng.around(self.what.pause));
     }
 }

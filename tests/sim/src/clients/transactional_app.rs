@@ -95,7 +95,7 @@ impl TransactionalApp {
         ))
     }
 
-    pub(super) fn wake(&mut self, around: &mut ClientEnv<'_>, wishes: &mut ClientOutput) {
+    pub(super) fn wake(&mut self, around: &mut ClientEnv<'_>, output: &mut ClientOutput) {
         let lifetime = self.settings.load.lifetime;
         let crash_at = *self
             .crash_at
@@ -111,7 +111,7 @@ impl TransactionalApp {
         self.zombie
             .take_if(|zombie| zombie.status() != Status::Running);
         for producer in self.zombie.iter_mut().chain([&mut self.current]) {
-            producer.wake(around, wishes);
+            producer.wake(around, output);
         }
     }
 
@@ -120,12 +120,12 @@ impl TransactionalApp {
         tag: u64,
         response: Option<&Response>,
         around: &mut ClientEnv<'_>,
-        wishes: &mut ClientOutput,
+        output: &mut ClientOutput,
     ) {
         for producer in self.zombie.iter_mut().chain([&mut self.current]) {
-            producer.on_response(tag, response, around, wishes);
+            producer.on_response(tag, response, around, output);
         }
-        self.wake(around, wishes);
+        self.wake(around, output);
     }
 
     /// Starts a new producer, and returns the previous one.

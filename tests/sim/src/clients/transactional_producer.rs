@@ -126,7 +126,7 @@ impl TransactionalProducer {
         )
     }
 
-    pub fn wake(&mut self, around: &mut ClientEnv<'_>, wishes: &mut ClientOutput) {
+    pub fn wake(&mut self, around: &mut ClientEnv<'_>, output: &mut ClientOutput) {
         if self.status != Status::Running {
             return;
         }
@@ -138,12 +138,12 @@ impl TransactionalProducer {
                 None => {}
             }
             if let (true, Some(producer)) = (self.script.is_empty(), self.identity) {
-                self.begin(producer, around, wishes);
+                self.begin(producer, around, output);
             }
-            self.send(around, wishes);
+            self.send(around, output);
         }
 
-        wishes.wake_at(self.act_at);
+        output.wake_at(self.act_at);
     }
 
     pub fn on_response(
@@ -151,7 +151,7 @@ impl TransactionalProducer {
         tag: u64,
         response: Option<&Response>,
         around: &mut ClientEnv<'_>,
-        wishes: &mut ClientOutput,
+        output: &mut ClientOutput,
     ) {
         if tag != self.tag || self.attempt.take().is_none() {
             return;
@@ -165,7 +165,7 @@ impl TransactionalProducer {
                     self.act_at = around.now + around.rng.around(self.settings.load.timeout);
                 }
             }
-            StepResult::Owner(owner) => self.continue_as(owner, around, wishes),
+            StepResult::Owner(owner) => self.continue_as(owner, around, output),
             StepResult::Retry(leader) => {
                 self.leaders.remove(&self.destination());
                 self.leaders
@@ -189,7 +189,7 @@ impl TransactionalProducer {
                 Some(_) | None => self.script = [self.init()].into(),
             },
             StepResult::Impossible => {
-                wishes.violation = Some(format!("{} and gets {response:?}", self.describe()))
+                output.violation = Some(format!("{} and gets {response:?}", self.describe()))
             }
         }
     }
@@ -199,7 +199,7 @@ impl TransactionalProducer {
         &mut self,
         owner: Producer,
         around: &mut ClientEnv<'_>,
-        wishes: &mut ClientOutput,
+        output: &mut ClientOutput,
     ) {
         if self.identity.replace(owner) != Some(owner) {
             (self.sequences, self.has_gap) = Default::default();
@@ -208,7 +208,7 @@ impl TransactionalProducer {
         if let Some(TransactionalBody::Coordinator(Operation::End { outcome, .. }, _)) =
             self.script.pop_front()
         {
-            wishes
+            output
                 .facts
                 .push((self.transaction, TransactionFact::Ended(outcome)));
             if outcome == Outcome::Commit && self.began_calm {
@@ -219,11 +219,11 @@ impl TransactionalProducer {
     }
 
     /// Plans a transaction of a few batches, and often of an offset.
-    fn begin(&mut self, producer: Producer, around: &mut ClientEnv<'_>, wishes: &mut ClientOutput) {
+    fn begin(&mut self, producer: Producer, around: &mut ClientEnv<'_>, output: &mut ClientOutput) {
         self.transaction += 1;
         self.began_calm = around.faults_ended;
         let settings = Arc::clone(&self.settings);
-        wishes.facts.push((
+        output.facts.push((
             self.transaction,
             TransactionFact::Begun(producer, settings.version),
         ));
@@ -235,7 +235,7 @@ impl TransactionalProducer {
                 .pick(&settings.partitions)
                 .expect("a run has partitions");
             let batch = self.batch(producer, (partition.group, *keys), nth, around);
-            wishes.facts.push((
+            output.facts.push((
                 self.transaction,
                 TransactionFact::Wrote(Part::Batch(content_of(&batch))),
             ));
@@ -244,7 +244,7 @@ impl TransactionalProducer {
         }
 
         if let Some(partition) = settings.offsets.clone().filter(|_| around.rng.coin()) {
-            wishes
+            output
                 .facts
                 .push((self.transaction, TransactionFact::Wrote(Part::Offset)));
             writes.insert(
@@ -397,13 +397,13 @@ impl TransactionalProducer {
         }
     }
 
-    fn send(&mut self, around: &mut ClientEnv<'_>, wishes: &mut ClientOutput) {
+    fn send(&mut self, around: &mut ClientEnv<'_>, output: &mut ClientOutput) {
         let Some(body) = self.script.front().cloned() else {
             return;
         };
 
         if let TransactionalBody::Coordinator(Operation::End { outcome, .. }, _) = body {
-            wishes
+            output
                 .facts
                 .push((self.transaction, TransactionFact::EndAsked(outcome)));
         }
@@ -435,7 +435,7 @@ impl TransactionalProducer {
             body,
         };
 
-        wishes.calls.push(Call {
+        output.calls.push(Call {
             tag: self.tag,
             to,
             ask: Request::Transactional(Box::new(request)),

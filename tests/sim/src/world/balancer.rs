@@ -116,7 +116,7 @@ impl World {
     }
 
     fn is_controller(&mut self, controller: Controller) -> bool {
-        self.leads_in(controller.life, GroupId::COORDINATOR) == Some(controller.term)
+        self.leads_in(controller.life, GroupId::METADATA) == Some(controller.term)
     }
 
     /// Starts a balancer for each new controller, and drops those of deposed controllers.
@@ -124,7 +124,7 @@ impl World {
         let mut earlier = std::mem::take(&mut self.balancing.drivers);
 
         for life in self.lives() {
-            let Some(term) = self.leads_in(life, GroupId::COORDINATOR) else {
+            let Some(term) = self.leads_in(life, GroupId::METADATA) else {
                 continue;
             };
 
@@ -287,7 +287,7 @@ async fn submit(
         deadline,
     };
 
-    match runtime.ask(life, GroupId::COORDINATOR, event).await? {
+    match runtime.ask(life, GroupId::METADATA, event).await? {
         OutReply::Shard(Reply::Controller(outcome)) => outcome.ok(),
         _ => None,
     }

@@ -215,12 +215,12 @@ impl World {
             Some(planned) if *planned == Some(at) => *planned = None,
             Some(_) | None => return,
         }
-        self.with_client(client, |client, around, wishes| client.wake(around, wishes));
+        self.with_client(client, |client, around, output| client.wake(around, output));
     }
 
     pub(super) fn response(&mut self, client: usize, tag: u64, response: Option<Response>) {
-        self.with_client(client, |client, around, wishes| {
-            client.on_response(tag, response, around, wishes)
+        self.with_client(client, |client, around, output| {
+            client.on_response(tag, response, around, output)
         });
     }
 
@@ -244,20 +244,20 @@ impl World {
             group_ends,
         };
 
-        let mut wishes = ClientOutput::default();
+        let mut output = ClientOutput::default();
         let Some(client) = users.clients.get_mut(number) else {
             return;
         };
 
-        act(client, &mut around, &mut wishes);
-        for (transaction, step) in wishes.facts {
+        act(client, &mut around, &mut output);
+        for (transaction, step) in output.facts {
             self.trace(Place::WORLD, "transaction", transaction, || {
                 format!("{transaction}: {step:?}")
             });
             self.judge.fact(&Fact::Transaction(transaction, step));
         }
 
-        for call in wishes.calls {
+        for call in output.calls {
             // Never delay group requests: a late commit would move the offset back, as it does in Kafka.
             // A split that began late would disturb the final checks.
             let straggles = self.faults_ended_at.is_none()
@@ -289,10 +289,10 @@ impl World {
             );
         }
 
-        if let Some(at) = wishes.wake {
+        if let Some(at) = output.wake {
             self.schedule_wake(number, at);
         }
-        if let Some(words) = wishes.violation {
+        if let Some(words) = output.violation {
             self.judge.fact(&Fact::NotLive { what: &words });
         }
     }
@@ -566,7 +566,7 @@ impl World {
                 let alarm = format!("request {request:?} is answered twice: {reply:?}");
                 self.judge.fact(&Fact::Alarmed {
                     life,
-                    group: GroupId::COORDINATOR,
+                    group: GroupId::METADATA,
                     alarm: &alarm,
                 });
             }

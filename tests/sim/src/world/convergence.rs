@@ -394,7 +394,7 @@ impl World {
                 .filter(|partition| partition.replicas.contains(&id));
             let wanted: BTreeSet<GroupId> = wanted
                 .map(|partition| partition.group)
-                .chain([GroupId::COORDINATOR])
+                .chain([GroupId::METADATA])
                 .collect();
 
             let shards = self.shards();

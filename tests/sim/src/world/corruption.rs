@@ -37,7 +37,7 @@ impl World {
         let mut groups: Vec<GroupId> = self.views.iter().filter_map(of_victim).collect();
         groups.retain(|group| {
             self.can_lose_replica(*group)
-                && (*group != GroupId::COORDINATOR || self.can_lose_metadata())
+                && (*group != GroupId::METADATA || self.can_lose_metadata())
         });
 
         let Some(group) = self.rng.pick(&groups).copied() else {
@@ -251,7 +251,7 @@ impl World {
         let votes = |node: &Node| {
             let on_disk = self
                 .durable
-                .on_disk(node, GroupId::COORDINATOR, self.plan.shards);
+                .on_disk(node, GroupId::METADATA, self.plan.shards);
             node.wrong.is_none() && on_disk.is_ok_and(|found| !found.hard_state.joining)
         };
         self.plan.founders == self.plan.nodes && self.nodes.values().all(votes)
@@ -265,7 +265,7 @@ impl World {
             self.mark(Mark::RepairedBesideRot);
         }
 
-        self.mark(if group == GroupId::COORDINATOR {
+        self.mark(if group == GroupId::METADATA {
             Mark::MetadataHealed
         } else {
             Mark::RangeRepaired
@@ -280,7 +280,7 @@ impl World {
             .get_mut(&id)
             .and_then(|node| node.process.as_mut())
         {
-            process.metadata_closed &= group != GroupId::COORDINATOR;
+            process.metadata_closed &= group != GroupId::METADATA;
         }
     }
 

@@ -70,7 +70,7 @@ impl World {
     pub(super) fn has_majorities_without(&self, victim: NodeId) -> bool {
         self.views
             .iter()
-            .any(|((_, group), view)| *group == GroupId::COORDINATOR && view.leads)
+            .any(|((_, group), view)| *group == GroupId::METADATA && view.leads)
             && !self.needs_vote_of(victim)
     }
 
@@ -175,7 +175,7 @@ impl World {
                 let reason = format!("a new disk is refused: {refused}");
                 self.judge.fact(&Fact::Failed {
                     life,
-                    group: GroupId::COORDINATOR,
+                    group: GroupId::METADATA,
                     reason: &reason,
                 });
             }
@@ -222,10 +222,7 @@ impl World {
             .into_iter()
             .chain(self.judge.checks.ledger().groups());
 
-        for group in groups
-            .chain([GroupId::COORDINATOR])
-            .collect::<BTreeSet<_>>()
-        {
+        for group in groups.chain([GroupId::METADATA]).collect::<BTreeSet<_>>() {
             self.judge.fact(&Fact::Left { node: id, group });
         }
     }

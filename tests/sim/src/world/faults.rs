@@ -358,7 +358,7 @@ impl World {
             reason.to_owned()
         });
 
-        if group == GroupId::COORDINATOR {
+        if group == GroupId::METADATA {
             self.with_node(life.node, |node| {
                 if let Some(process) = &mut node.process {
                     process.metadata_closed = true;
@@ -427,7 +427,7 @@ impl World {
     /// often picks the controller.
     fn victim(&mut self) -> Option<NodeId> {
         let decides = |((node, group), view): (&(NodeId, GroupId), &View)| {
-            (*group == GroupId::COORDINATOR && view.leads).then_some(*node)
+            (*group == GroupId::METADATA && view.leads).then_some(*node)
         };
         if self.plan.upkeep.meddling.is_some()
             && let Some(coordinator) = self.views.iter().find_map(decides)

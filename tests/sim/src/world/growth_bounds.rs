@@ -89,7 +89,7 @@ impl World {
             }
 
             fill(
-                "peers that a pulse waits for",
+                "peers that the heartbeat monitor waits for",
                 process.heartbeat.waiting(),
                 u64::from(self.plan.nodes),
             );

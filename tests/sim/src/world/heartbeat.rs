@@ -74,18 +74,18 @@ impl World {
         };
 
         let mut beats = Vec::new();
-        let pulse = &mut process.heartbeat;
+        let heartbeat = &mut process.heartbeat;
         match news {
             HeartbeatInput::Heartbeat(from, boot, sign) => {
                 let heard = process.heard.entry(from).or_default();
                 if !is_of_lost_disk {
                     *heard = sign.recorded.max(*heard);
                 }
-                pulse.heard(from, boot, *sign, clocks, &mut beats);
+                heartbeat.heard(from, boot, *sign, clocks, &mut beats);
             }
-            HeartbeatInput::Connected(peer) => pulse.connected(peer, clock, &mut beats),
-            HeartbeatInput::Disconnected(peer) => pulse.disconnected(peer, clock),
-            HeartbeatInput::Refused(peer) => pulse.refused(peer, &mut beats),
+            HeartbeatInput::Connected(peer) => heartbeat.connected(peer, clock, &mut beats),
+            HeartbeatInput::Disconnected(peer) => heartbeat.disconnected(peer, clock),
+            HeartbeatInput::Refused(peer) => heartbeat.refused(peer, &mut beats),
         }
 
         self.perform_heartbeat_actions(life, beats);
@@ -207,7 +207,7 @@ impl World {
             match beat {
                 HeartbeatAction::Send { to, sign } => {
                     let message = PeerMessage {
-                        group: GroupId::COORDINATOR,
+                        group: GroupId::METADATA,
                         body: PeerBody::Alive(sign),
                     };
                     let now = self.heap.now();

@@ -32,7 +32,7 @@ impl World {
         }
 
         let is_set_up = matches!(&self.clients()[0], Client::Admin(admin) if admin.is_done())
-            && image.applied == self.judge.checks.ledger().last(GroupId::COORDINATOR);
+            && image.applied == self.judge.checks.ledger().last(GroupId::METADATA);
         let groups = image
             .topics
             .iter()
@@ -42,7 +42,7 @@ impl World {
             || image.recoveries > 0
             || !is_set_up
             || !groups
-                .chain([GroupId::COORDINATOR])
+                .chain([GroupId::METADATA])
                 .all(|group| self.holds_all_committed(node, group))
         {
             return;

@@ -271,7 +271,7 @@ impl World {
 
         for group in have_more
             .map(|it| it.group)
-            .chain([GroupId::COORDINATOR])
+            .chain([GroupId::METADATA])
             .chain(more)
         {
             if self.shard_of(group) == shard as usize
@@ -303,15 +303,15 @@ impl World {
         let of_own = self.nodes[&own]
             .process
             .as_ref()
-            .and_then(|it| it.shards[0].shard.describe(GroupId::COORDINATOR));
+            .and_then(|it| it.shards[0].shard.describe(GroupId::METADATA));
         answering.extend(
             of_own
-                .filter(|_| self.views.contains_key(&(own, GroupId::COORDINATOR)))
+                .filter(|_| self.views.contains_key(&(own, GroupId::METADATA)))
                 .map(|it| (own, it.term)),
         );
 
         let is_confirmed = answering.iter().any(|(node, term)| {
-            let view = &self.views[&(*node, GroupId::COORDINATOR)];
+            let view = &self.views[&(*node, GroupId::METADATA)];
             view.leads
                 && view.memberships[0].is_majority(|voter| answering.contains(&(voter, *term)))
         });
@@ -329,7 +329,7 @@ impl World {
             .flat_map(|topic| &topic.partitions)
             .filter(|it| it.replicas.contains(&node.id));
 
-        for group in [GroupId::COORDINATOR]
+        for group in [GroupId::METADATA]
             .into_iter()
             .chain(here.map(|partition| partition.group))
         {

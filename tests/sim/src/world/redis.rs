@@ -190,7 +190,7 @@ impl World {
                 ..
             }
         ) {
-            self.maybe_fail_split(life, GroupId::COORDINATOR, Mark::SplitCommitFailed);
+            self.maybe_fail_split(life, GroupId::METADATA, Mark::SplitCommitFailed);
         }
     }
 

@@ -137,7 +137,7 @@ impl World {
             .folders
             .keys()
             .copied()
-            .chain([GroupId::COORDINATOR])
+            .chain([GroupId::METADATA])
             .collect();
 
         for group in groups {
@@ -150,7 +150,7 @@ impl World {
                 let orders = earlier.remove(&leader);
                 match orders {
                     Some(_) => {}
-                    None if group == GroupId::COORDINATOR => self.start_backups(leader, load),
+                    None if group == GroupId::METADATA => self.start_backups(leader, load),
                     None => self.start_uploads(leader, load),
                 }
                 self.tiering

@@ -204,7 +204,7 @@ async fn execute(runtime: &Runtime, command: ControllerCommand) {
         let Some(life) = life else { continue };
 
         let sent = Box::new(command.clone());
-        let reply = runtime.ask(life, GroupId::COORDINATOR, |request, deadline| {
+        let reply = runtime.ask(life, GroupId::METADATA, |request, deadline| {
             Event::ControllerCommand {
                 request,
                 command: sent,

@@ -332,7 +332,7 @@ impl World {
                     let reason = format!("no sync failed, and the process ends: {reason}");
                     self.judge.fact(&Fact::Failed {
                         life,
-                        group: GroupId::COORDINATOR,
+                        group: GroupId::METADATA,
                         reason: &reason,
                     });
                 }
@@ -351,7 +351,7 @@ impl World {
             Out::Installed(group) => {
                 self.trace(Place::at(id, group), "installed", 0, String::new);
                 self.replica_deleted(id, group);
-                self.mark(if group == GroupId::COORDINATOR {
+                self.mark(if group == GroupId::METADATA {
                     Mark::MetadataShipped
                 } else {
                     Mark::SegmentsShipped

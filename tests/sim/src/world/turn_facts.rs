@@ -95,7 +95,7 @@ impl World {
         if torn {
             self.mark(Mark::TornTailCut);
         }
-        if group == GroupId::COORDINATOR && start.index > Index::ZERO {
+        if group == GroupId::METADATA && start.index > Index::ZERO {
             self.mark(Mark::SnapshotFirst);
         }
 
@@ -181,7 +181,7 @@ impl World {
                         start,
                     });
 
-                    self.mark(if *group == GroupId::COORDINATOR {
+                    self.mark(if *group == GroupId::METADATA {
                         Mark::MetadataBegunAnew
                     } else {
                         Mark::BegunAnew

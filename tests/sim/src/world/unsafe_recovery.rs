@@ -149,7 +149,9 @@ impl World {
             index: PartitionIndex(index),
             survivor,
             term: self.describe(life, self.shard_of(*group), *group)?.term,
-            assignment_epoch: changes.as_ref().map_or(0, |changes| changes.wish),
+            assignment_epoch: changes
+                .as_ref()
+                .map_or(0, |changes| changes.assignment_epoch),
         })
     }
 

@@ -142,8 +142,8 @@ impl World {
         }
 
         let mut vouched: Vec<GroupId> = vouched.into_iter().map(|(group, _)| group).collect();
-        vouched.retain(|group| *group == GroupId::COORDINATOR || self.can_lose_replica(*group));
-        if !vouched.contains(&GroupId::COORDINATOR) {
+        vouched.retain(|group| *group == GroupId::METADATA || self.can_lose_replica(*group));
+        if !vouched.contains(&GroupId::METADATA) {
             return None;
         }
 
@@ -211,7 +211,7 @@ impl World {
                         let reason = format!("{} cannot be put back: {error}", path.display());
                         self.judge.fact(&Fact::Failed {
                             life,
-                            group: GroupId::COORDINATOR,
+                            group: GroupId::METADATA,
                             reason: &reason,
                         });
 
@@ -255,7 +255,7 @@ impl World {
             Some(WrongDisk::Lost(_) | WrongDisk::RolledBack { .. }) | None => return false,
         }
 
-        if group == GroupId::COORDINATOR {
+        if group == GroupId::METADATA {
             node.is_barred = true;
             node.dies_after = Some((0, CrashKind::Kill));
         }
@@ -327,7 +327,7 @@ impl World {
                 format!("its disk is the right one, and was refused as an old copy: {outdated:?}");
             self.judge.fact(&Fact::Failed {
                 life,
-                group: GroupId::COORDINATOR,
+                group: GroupId::METADATA,
                 reason: &reason,
             });
             return;

@@ -222,7 +222,7 @@ fn placement(partition: &PartitionRecord) -> String {
     };
 
     let mut details = vec![
-        format!("assignment epoch {}", changes.wish),
+        format!("assignment epoch {}", changes.assignment_epoch),
         format!("settled in term {}", changes.settled),
     ];
     for (role, nodes) in [

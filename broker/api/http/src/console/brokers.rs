@@ -119,10 +119,10 @@ pub(super) async fn replicas(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
         .await;
     let mut logs = answer.unwrap_or_default().0.into_iter();
 
-    let outlook = broker.liveness.snapshot();
+    let liveness = broker.liveness.snapshot();
     let mut rows = Vec::new();
     for (topic, partition, record) in shown {
-        let (leader, in_sync) = broker.liveness.leader_and_in_sync(&outlook, record);
+        let (leader, in_sync) = broker.liveness.leader_and_in_sync(&liveness, record);
         let (bytes, closed) = match logs.next().flatten() {
             Some(ReplicaLogState::Open { bytes, .. }) => (Some(bytes), None),
             Some(ReplicaLogState::Closed { closed }) => (None, Some(closed)),

@@ -146,7 +146,7 @@ fn plan(viewer: &Viewer, query: &ViewQuery) -> Result<VecDeque<RangeScan>, HttpE
         ));
     }
 
-    let outlook = viewer.broker.liveness.snapshot();
+    let liveness = viewer.broker.liveness.snapshot();
     let mut scans = VecDeque::new();
     for (&partition, range) in &ranges {
         let record = topic
@@ -159,7 +159,7 @@ fn plan(viewer: &Viewer, query: &ViewQuery) -> Result<VecDeque<RangeScan>, HttpE
             leader: viewer
                 .broker
                 .liveness
-                .leader_and_in_sync(&outlook, record)
+                .leader_and_in_sync(&liveness, record)
                 .0,
             up_to: range.end,
             bytes_left: PAGE_BYTES_MAX / ranges.len(),

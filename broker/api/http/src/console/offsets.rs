@@ -242,10 +242,10 @@ pub(super) fn by_leader<'a>(
     viewer: &Viewer,
     records: impl IntoIterator<Item = &'a PartitionRecord>,
 ) -> BTreeMap<NodeId, Vec<usize>> {
-    let outlook = viewer.broker.liveness.snapshot();
+    let liveness = viewer.broker.liveness.snapshot();
     let mut led = BTreeMap::<_, Vec<_>>::new();
     for (nth, record) in records.into_iter().enumerate() {
-        if let (Some(leader), _) = viewer.broker.liveness.leader_and_in_sync(&outlook, record) {
+        if let (Some(leader), _) = viewer.broker.liveness.leader_and_in_sync(&liveness, record) {
             led.entry(leader).or_default().push(nth);
         }
     }

@@ -111,7 +111,7 @@ pub(super) async fn records(viewer: &Viewer, query: &mut ViewQuery) -> ViewResul
         ));
     }
 
-    let outlook = viewer.broker.liveness.snapshot();
+    let liveness = viewer.broker.liveness.snapshot();
     let mut by_leader = BTreeMap::<_, VecDeque<_>>::new();
     for (partition, record) in chosen {
         let from = cursor.get(&record.group.0).copied().unwrap_or(beginning);
@@ -129,7 +129,7 @@ pub(super) async fn records(viewer: &Viewer, query: &mut ViewQuery) -> ViewResul
                 viewer
                     .broker
                     .liveness
-                    .leader_and_in_sync(&outlook, record)
+                    .leader_and_in_sync(&liveness, record)
                     .0,
             )
             .or_default()

@@ -135,11 +135,11 @@ pub(super) async fn partitions(viewer: &Viewer, query: &ViewQuery) -> ViewResult
         )
         .await;
 
-    let outlook = broker.liveness.snapshot();
+    let liveness = broker.liveness.snapshot();
     let sees_logs = viewer.may(Operation::Describe, Resource::CLUSTER);
     let rows = shown.iter().enumerate().map(|(nth, &(partition, record))| {
         let log = |node: NodeId| told.get(&node)?.as_ref().ok()?.get(nth)?.as_ref();
-        let (leader, in_sync) = broker.liveness.leader_and_in_sync(&outlook, record);
+        let (leader, in_sync) = broker.liveness.leader_and_in_sync(&liveness, record);
         let replicas = record
             .replicas
             .iter()
@@ -147,7 +147,7 @@ pub(super) async fn partitions(viewer: &Viewer, query: &ViewQuery) -> ViewResult
             .chain(record.awaited())
             .map(|node| ReplicaCell {
                 node: node.0,
-                up: outlook.is_up(node),
+                up: liveness.is_up(node),
                 in_sync: in_sync.contains(&node),
                 witness: record.witnesses().contains(&node),
                 log: log(node).filter(|_| sees_logs),

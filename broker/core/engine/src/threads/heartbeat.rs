@@ -244,7 +244,7 @@ pub(crate) struct HeartbeatThread<S: PeerSender> {
 
 impl<S: PeerSender> HeartbeatThread<S> {
     pub(crate) fn spawn(self) -> io::Result<JoinHandle<()>> {
-        Builder::new().name("pulse".to_owned()).spawn(move || {
+        Builder::new().name("heartbeat".to_owned()).spawn(move || {
             let _guard = AbortOnPanic;
             self.run();
         })
@@ -288,7 +288,7 @@ impl<S: PeerSender> HeartbeatThread<S> {
             self.heartbeat
                 .set_topic_changes(self.busy.change_progress(), now.monotonic);
             if self.heartbeat.deadline() <= now.monotonic {
-                let metadata_closed = self.view.failure(GroupId::COORDINATOR).is_some()
+                let metadata_closed = self.view.failure(GroupId::METADATA).is_some()
                     || self.view.has_outdated_metadata(self.own);
                 let shards = self.busy.shards(self.shards.have_work());
                 let synced = self.busy.synced.get();
@@ -325,7 +325,7 @@ impl<S: PeerSender> HeartbeatThread<S> {
                         let _ = self.peers.send(
                             to,
                             PeerMessage {
-                                group: GroupId::COORDINATOR,
+                                group: GroupId::METADATA,
                                 body,
                             },
                         );

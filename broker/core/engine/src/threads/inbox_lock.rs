@@ -37,8 +37,8 @@ impl InboxLock {
     /// current poll.
     pub(crate) fn wake_soon(self: &Arc<Self>) {
         DEFERRED_WAKES.with_borrow_mut(|owed| match owed {
-            Some(seats) if seats.iter().any(|seat| Arc::ptr_eq(seat, self)) => {}
-            Some(seats) => seats.push(Arc::clone(self)),
+            Some(locks) if locks.iter().any(|lock| Arc::ptr_eq(lock, self)) => {}
+            Some(locks) => locks.push(Arc::clone(self)),
             None => self.wake(),
         });
     }
@@ -86,8 +86,8 @@ struct DeferredWakes {
 
 impl Drop for DeferredWakes {
     fn drop(&mut self) {
-        for seat in DEFERRED_WAKES.replace(self.outer.take()).iter().flatten() {
-            seat.wake();
+        for lock in DEFERRED_WAKES.replace(self.outer.take()).iter().flatten() {
+            lock.wake();
         }
     }
 }
@@ -99,15 +99,15 @@ mod tests {
 
     #[test]
     fn reader_wakes_each_shard_only_at_the_end_of_its_poll() {
-        let seats = [(); 3].map(|()| Arc::new(InboxLock::default()));
-        for seat in seats.iter() {
-            seat.release(std::thread::current());
+        let locks = [(); 3].map(|()| Arc::new(InboxLock::default()));
+        for lock in locks.iter() {
+            lock.release(std::thread::current());
         }
 
-        let called = || seats.each_ref().map(|seat| !seat.is_vacant());
+        let called = || locks.each_ref().map(|lock| !lock.is_vacant());
         let mut reader = Box::pin(with_batched_wakes(async {
             for shard in [0, 1, 0].iter() {
-                seats[*shard].wake_soon();
+                locks[*shard].wake_soon();
             }
             assert_eq!(called(), [false; 3]);
             std::future::pending::<()>().await;
@@ -120,7 +120,7 @@ mod tests {
         );
         assert_eq!(called(), [true, true, false]);
 
-        seats[2].wake_soon();
+        locks[2].wake_soon();
         assert_eq!(called(), [true; 3], "other callers wake at once");
     }
 }

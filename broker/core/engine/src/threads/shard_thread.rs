@@ -143,11 +143,11 @@ impl<S: PeerSender> ShardThread<S> {
 
     fn run(mut self) -> io::Result<()> {
         self.shard.start(&mut self.effects);
-        let seat = self.inbox.consumer_lock();
+        let inbox_lock = self.inbox.consumer_lock();
 
         // A broker that continued without one of its shards would hang its clients.
         let mut ended =
-            thread_handoff::run(self, &seat).expect("a shard's second thread can be started");
+            thread_handoff::run(self, &inbox_lock).expect("a shard's second thread can be started");
         ended.environment.peers.flush_unhurried(Monotonic(u64::MAX));
 
         // Lower the priority of the final checkpoint. Clients are waiting for the new leaders, which may run on the

@@ -36,15 +36,15 @@ pub(crate) enum NextStep<E> {
 ///
 /// # Errors
 /// Fails before the first iteration if the second thread cannot be spawned.
-pub(crate) fn run<T: Turns>(turns: T, seat: &InboxLock) -> io::Result<T> {
-    let baton = HandoffState {
+pub(crate) fn run<T: Turns>(turns: T, inbox_lock: &InboxLock) -> io::Result<T> {
+    let state = HandoffState {
         turns,
         is_asleep_long: [false; 2],
         idle_sleeps: 0,
     };
     let relay = ThreadHandoff {
-        state: Mutex::new(baton),
-        inbox_lock: seat,
+        state: Mutex::new(state),
+        inbox_lock,
         has_ended: AtomicBool::new(false),
     };
 
@@ -84,51 +84,51 @@ struct HandoffState<T> {
 }
 
 impl<T: Turns> ThreadHandoff<'_, T> {
-    fn run(&self, own: usize, other: &Thread, mut is_seated: bool) {
+    fn run(&self, own: usize, other: &Thread, mut holds_lock: bool) {
         while !self.has_ended.load(Ordering::Acquire) {
-            if is_seated {
+            if holds_lock {
                 self.run_turns(own, other);
             } else {
                 thread::park_timeout(limits::STANDBY_MAX);
             }
-            is_seated = self.inbox_lock.take();
+            holds_lock = self.inbox_lock.take();
         }
     }
 
     /// Runs the shard's event loop, makes it available to the shard's other thread, and then sleeps or runs a job that
     /// blocks on the disk.
     fn run_turns(&self, own: usize, other: &Thread) {
-        let mut baton = self.state.lock();
-        match baton.turns.turns() {
-            NextStep::Wait(Duration::ZERO) => drop(baton.turns.release(thread::current())),
+        let mut state = self.state.lock();
+        match state.turns.turns() {
+            NextStep::Wait(Duration::ZERO) => drop(state.turns.release(thread::current())),
             NextStep::Wait(wait) => {
-                baton.idle_sleeps = baton.idle_sleeps.saturating_add(1);
+                state.idle_sleeps = state.idle_sleeps.saturating_add(1);
 
                 // Blocking jobs come in bursts. Keep sleeps short during one, because a wake-up per job would cancel
                 // the saving.
-                let is_calm = baton.idle_sleeps > limits::STANDBY_SLEEPS;
+                let is_calm = state.idle_sleeps > limits::STANDBY_SLEEPS;
                 let wait = if is_calm {
                     wait
                 } else {
                     wait.min(limits::STANDBY_MAX)
                 };
-                baton.is_asleep_long[own] = wait > limits::STANDBY_MAX;
+                state.is_asleep_long[own] = wait > limits::STANDBY_MAX;
 
-                let has_work = baton.turns.release(thread::current());
-                drop(baton);
+                let has_work = state.turns.release(thread::current());
+                drop(state);
                 if !has_work {
                     thread::park_timeout(wait);
                 }
             }
-            NextStep::BlockingJob(errand, wait) => {
-                (baton.idle_sleeps, baton.is_asleep_long[own]) = (0, false);
-                let is_unwatched = std::mem::take(&mut baton.is_asleep_long[1 - own]);
-                let has_work = baton.turns.release(other.clone());
-                drop(baton);
+            NextStep::BlockingJob(job, wait) => {
+                (state.idle_sleeps, state.is_asleep_long[own]) = (0, false);
+                let is_unwatched = std::mem::take(&mut state.is_asleep_long[1 - own]);
+                let has_work = state.turns.release(other.clone());
+                drop(state);
                 if has_work || is_unwatched || wait.is_zero() {
                     self.inbox_lock.wake();
                 }
-                errand();
+                job();
             }
             NextStep::End => {
                 self.has_ended.store(true, Ordering::Release);
@@ -173,10 +173,10 @@ mod tests {
         script: impl FnOnce(Sender<u64, ()>) -> F,
     ) -> (Sender<u64, ()>, thread::JoinHandle<()>) {
         let (sender, inbox) = inbox::inbox(InboxBounds::default());
-        let seat = inbox.consumer_lock();
+        let inbox_lock = inbox.consumer_lock();
         let turn = script(sender.clone());
         let threads =
-            Builder::new().spawn(move || drop(run(Scripted { inbox, turn }, &seat).unwrap()));
+            Builder::new().spawn(move || drop(run(Scripted { inbox, turn }, &inbox_lock).unwrap()));
         (sender, threads.unwrap())
     }
 
@@ -184,11 +184,11 @@ mod tests {
     fn hanging(sender: &Sender<u64, ()>) -> (Option<BlockingJob>, mpsc::Sender<()>) {
         let (release, released) = mpsc::channel();
         let sender = sender.clone();
-        let errand = move || {
+        let job = move || {
             released.recv().unwrap();
             sender.notify_without_wake(());
         };
-        (Some(Box::new(errand)), release)
+        (Some(Box::new(job)), release)
     }
 
     #[test]
@@ -240,11 +240,11 @@ mod tests {
     #[test]
     fn turns_continue_while_a_blocking_job_hangs() {
         let (sender, threads) = start(|sender| {
-            let (mut errand, release) = hanging(&sender);
+            let (mut job, release) = hanging(&sender);
             move |values: Vec<u64>, ended: usize| {
-                if let Some(errand) = errand.take() {
+                if let Some(job) = job.take() {
                     sender.push(7, 0, Class::Peer).unwrap();
-                    return NextStep::BlockingJob(errand, HOUR);
+                    return NextStep::BlockingJob(job, HOUR);
                 }
 
                 if values == [7] {
@@ -266,13 +266,13 @@ mod tests {
     #[test]
     fn deadlines_are_met_while_a_job_hangs_after_a_long_idle_period() {
         let (_sender, threads) = start(|sender| {
-            let (mut errand, release) = hanging(&sender);
+            let (mut job, release) = hanging(&sender);
             let mut first = None;
             let mut turns_of_first = 0;
             move |_: Vec<u64>, ended: usize| {
                 let is_first =
                     *first.get_or_insert(thread::current().id()) == thread::current().id();
-                match (&errand, is_first) {
+                match (&job, is_first) {
                     // Get the second thread to sleep for an hour, once the shard counts as idle.
                     (Some(_), true) if turns_of_first != u32::MAX => {
                         turns_of_first += 1;
@@ -286,7 +286,7 @@ mod tests {
                         NextStep::Wait(HOUR)
                     }
                     (Some(_), true) => {
-                        NextStep::BlockingJob(errand.take().unwrap(), Duration::from_millis(1))
+                        NextStep::BlockingJob(job.take().unwrap(), Duration::from_millis(1))
                     }
                     (None, _) if ended > 0 => NextStep::End,
                     (None, _) => {

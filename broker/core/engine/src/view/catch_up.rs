@@ -37,7 +37,7 @@ impl NodeView {
     /// Returns the controller, once broker `own` has caught up after its start and has an entry of that controller's
     /// term.
     pub(crate) fn followed_controller(&self, own: NodeId) -> Option<NodeId> {
-        let known = self.leader(GroupId::COORDINATOR)?;
+        let known = self.leader(GroupId::METADATA)?;
         if self.may_lack_topics(own) || self.image().term != known.term {
             return None;
         }
@@ -78,7 +78,7 @@ impl NodeView {
             term,
             leader: Some(leader),
             ..
-        }) = self.leader(GroupId::COORDINATOR)
+        }) = self.leader(GroupId::METADATA)
         else {
             return false;
         };
@@ -118,7 +118,7 @@ mod tests {
                 leader,
                 role: Role::Follower,
             };
-            view.set_leader(GroupId::COORDINATOR, leader);
+            view.set_leader(GroupId::METADATA, leader);
         };
         assert!(!knows(9, 3));
 

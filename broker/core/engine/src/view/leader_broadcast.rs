@@ -151,7 +151,7 @@ impl AnnouncedPeer {
             |group, body| sender.send(peer, PeerMessage { group, body }) == SendOutcome::Sent;
         if self.closed.as_deref() != Some(closed) {
             if !send(
-                GroupId::COORDINATOR,
+                GroupId::METADATA,
                 PeerBody::Closed {
                     groups: closed.to_vec(),
                 },
@@ -163,7 +163,7 @@ impl AnnouncedPeer {
 
         // Send the index before the leaderships, because a client may be waiting for it.
         if self.applied != Some(applied) {
-            if !send(GroupId::COORDINATOR, PeerBody::Applied(applied)) {
+            if !send(GroupId::METADATA, PeerBody::Applied(applied)) {
                 return false;
             }
             self.applied = Some(applied);

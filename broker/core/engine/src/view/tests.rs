@@ -117,7 +117,7 @@ async fn change_is_applied_everywhere_once_all_reachable_peers_report_it() {
     assert!(known(7).await, "it does not answer");
 
     view.set_liveness(NodeId(3), &LivenessChange::Up, Monotonic::ZERO);
-    view.set_peer_closed(NodeId(3), vec![GroupId::COORDINATOR]);
+    view.set_peer_closed(NodeId(3), vec![GroupId::METADATA]);
     assert!(
         !known(7).await,
         "its copy of the metadata is closed, and it hears of changes from others"
@@ -215,7 +215,7 @@ fn conditions_alarms_and_slow_fsyncs_are_recorded() {
 fn a_group_has_the_name_of_its_partition() {
     let (view, _) = with_topic();
     assert_eq!(view.name_of(GROUP), "t/0");
-    assert_eq!(view.name_of(GroupId::COORDINATOR), "the metadata log");
+    assert_eq!(view.name_of(GroupId::METADATA), "the metadata log");
     assert_eq!(view.name_of(GroupId(9)), "Raft group 9");
 }
 

@@ -111,7 +111,7 @@ impl Restore {
 
         let changes = record.changes.get_or_insert_default();
         changes.settled = Term(1);
-        changes.wish = 1;
+        changes.assignment_epoch = 1;
 
         let changed = self.image.topics.iter().find_map(|topic| {
             let index = topic.partitions.iter().position(|it| it.group == group)?;

@@ -153,7 +153,7 @@ fn continued(
     let mut changes = ReplicaChanges {
         first: replicas.clone(),
         settled: settled.max(cut.term).next(),
-        wish: 1,
+        assignment_epoch: 1,
         setbacks: old.setbacks().to_vec(),
         ..ReplicaChanges::default()
     };

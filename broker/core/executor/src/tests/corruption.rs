@@ -197,7 +197,7 @@ fn fsynced_entries_are_not_truncated_after_a_kill() {
 #[test]
 fn metadata_log_drops_corrupt_parts_that_a_snapshot_covers() {
     let mut machine = Machine::new();
-    machine.open(GroupId::COORDINATOR);
+    machine.open(GroupId::METADATA);
     let part = || {
         let records = [MetadataRecord::ProducerIds {
             next: ProducerId(9),
@@ -220,7 +220,7 @@ fn metadata_log_drops_corrupt_parts_that_a_snapshot_covers() {
 
     for (index, body) in (1..).zip(bodies) {
         let entry = EntryInfo::new(
-            GroupId::COORDINATOR,
+            GroupId::METADATA,
             EntryId::new(Term(1), Index(index)),
             Offset::ZERO,
             body,
@@ -233,7 +233,7 @@ fn metadata_log_drops_corrupt_parts_that_a_snapshot_covers() {
     }
 
     machine.effects.push(Effect::NoteCommit {
-        group: GroupId::COORDINATOR,
+        group: GroupId::METADATA,
         commit: Index(5),
     });
     machine.turn();
@@ -245,7 +245,7 @@ fn metadata_log_drops_corrupt_parts_that_a_snapshot_covers() {
         let file = format!("/data/groups/0/{segment:016x}.segment");
         after.disk.damage(Path::new(&file), 90, &[0xff; 8]).unwrap();
 
-        let (found, opened) = after.open(GroupId::COORDINATOR);
+        let (found, opened) = after.open(GroupId::METADATA);
         let is_gap = |entry: &&EntryInfo| entry.body == EntryBody::Gap { offsets: 0 };
         let seen = (
             found[0].header.id.index,
@@ -265,10 +265,10 @@ fn metadata_log_drops_corrupt_parts_that_a_snapshot_covers() {
         )
         .unwrap();
 
-    after.effects.push(world::open_effect(GroupId::COORDINATOR));
+    after.effects.push(world::open_effect(GroupId::METADATA));
     assert_eq!(
         failed(&after.turn()),
-        [GroupId::COORDINATOR],
+        [GroupId::METADATA],
         "no snapshot covers the last segment"
     );
 }

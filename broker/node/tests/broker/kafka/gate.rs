@@ -193,7 +193,7 @@ async fn every_grpc_method_passes_the_gate() {
 async fn cross_origin_changes_are_rejected() {
     let directory = tempfile::tempdir().unwrap();
     let running = crate::common::start_single_broker(directory.path(), &[]).await;
-    let door = running.http.as_ref().unwrap();
+    let http = running.http.as_ref().unwrap();
     for (headers, status) in [
         ("Host: localhost\r\nSec-Fetch-Site: cross-site", "403"),
         ("Host: localhost\r\nSec-Fetch-Site: same-site", "403"),
@@ -211,7 +211,7 @@ async fn cross_origin_changes_are_rejected() {
             "POST /subjects/s/versions HTTP/1.0\r\n{headers}\r\nContent-Length: {}\r\n\r\n{body}",
             body.len()
         );
-        let answer = door.raw(request.as_bytes()).await;
+        let answer = http.raw(request.as_bytes()).await;
         assert_eq!(
             answer.split(' ').nth(1),
             Some(status),
@@ -219,7 +219,7 @@ async fn cross_origin_changes_are_rejected() {
         );
     }
 
-    let counted = door.get("/metrics").await.body;
+    let counted = http.get("/metrics").await.body;
     assert!(
         counted.contains("raftline_api_errors_total{door=\"http\",api=\"RegisterSchema\"} 5\n"),
         "{counted}"

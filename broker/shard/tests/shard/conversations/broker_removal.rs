@@ -56,7 +56,7 @@ impl World {
     }
 
     pub fn replicas(&mut self, topic: &str) -> Option<Vec<NodeId>> {
-        let leader = self.leader(GroupId::COORDINATOR);
+        let leader = self.leader(GroupId::METADATA);
         let image = self.node(leader).process.as_ref()?.shards[0]
             .image()
             .clone();
@@ -65,9 +65,9 @@ impl World {
     }
 
     fn metadata_voters(&mut self) -> Vec<NodeId> {
-        let leader = self.leader(GroupId::COORDINATOR);
+        let leader = self.leader(GroupId::METADATA);
         let membership = self
-            .describe(leader, GroupId::COORDINATOR)
+            .describe(leader, GroupId::METADATA)
             .expect("it leads")
             .membership;
         membership.electors().collect()
@@ -86,8 +86,8 @@ impl World {
 
     /// Counts the membership entries in the controller's log.
     fn metadata_membership_changes(&mut self) -> usize {
-        let leader = self.leader(GroupId::COORDINATOR);
-        let log = &self.node(leader).disk.live[&GroupId::COORDINATOR].log;
+        let leader = self.leader(GroupId::METADATA);
+        let log = &self.node(leader).disk.live[&GroupId::METADATA].log;
 
         log.entries
             .iter()
@@ -161,7 +161,7 @@ fn an_empty_disk_that_receives_metadata_before_registering_gets_its_replicas() {
     world.start_empty(N3);
 
     // A controller that has just started replicates to the brokers of an older image.
-    let leader = world.leader(GroupId::COORDINATOR);
+    let leader = world.leader(GroupId::METADATA);
     let image = world
         .node(leader)
         .process
@@ -347,7 +347,7 @@ fn the_lost_target_of_a_single_replica_can_be_removed_after_cancelling() {
 #[test]
 fn unsafe_or_invalid_removals_and_voter_counts_are_rejected() {
     let mut world = World::registered();
-    let leader = world.leader(GroupId::COORDINATOR);
+    let leader = world.leader(GroupId::METADATA);
     let mut topic = world.topic("two", None, &[]);
     if let ControllerCommand::CreateTopic { assignment, .. } = &mut topic {
         assignment.push(vec![N2, N3]);
@@ -388,8 +388,8 @@ fn a_restarted_controller_does_not_return_to_an_old_list_of_voters() {
     }
 
     world.resize_metadata_voters(1);
-    let leader = world.leader(GroupId::COORDINATOR);
-    let old_commit = world.node(leader).disk.live[&GroupId::COORDINATOR].commit_hint;
+    let leader = world.leader(GroupId::METADATA);
+    let old_commit = world.node(leader).disk.live[&GroupId::METADATA].commit_hint;
 
     world.resize_metadata_voters(3);
     let changes = world.metadata_membership_changes();
@@ -397,7 +397,7 @@ fn a_restarted_controller_does_not_return_to_an_old_list_of_voters() {
     for id in [N1, N2, N3] {
         world.end(id, End::Killed);
 
-        let files = world.node(id).disk.live.get_mut(&GroupId::COORDINATOR);
+        let files = world.node(id).disk.live.get_mut(&GroupId::METADATA);
         files.expect("it has the metadata").commit_hint = old_commit;
     }
 

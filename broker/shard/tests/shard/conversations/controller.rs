@@ -58,13 +58,13 @@ fn registration_is_idempotent_and_updates_addresses() {
         "nothing changes"
     );
 
-    let before = world.nodes[&N1].last(GroupId::COORDINATOR);
+    let before = world.nodes[&N1].last(GroupId::METADATA);
     assert_eq!(
         world.register(N1, Incarnation(1)),
         Ok(ControllerReply::Done)
     );
     assert_eq!(
-        world.nodes[&N1].last(GroupId::COORDINATOR),
+        world.nodes[&N1].last(GroupId::METADATA),
         before,
         "and nothing is written"
     );
@@ -99,7 +99,7 @@ fn a_wiped_node_is_rejected_with_an_incarnation_mismatch() {
 #[test]
 fn followers_redirect_commands_to_the_controller() {
     let mut world = World::registered();
-    let leader = world.leader(GroupId::COORDINATOR);
+    let leader = world.leader(GroupId::METADATA);
     let follower = [N1, N2, N3]
         .into_iter()
         .find(|node| *node != leader)
@@ -127,9 +127,9 @@ fn producer_ids_are_unique_across_leaders() {
             }
         }
 
-        let leader = world.leader(GroupId::COORDINATOR);
+        let leader = world.leader(GroupId::METADATA);
         world.end(leader, End::Killed);
-        world.leader(GroupId::COORDINATOR);
+        world.leader(GroupId::METADATA);
         world.start(leader);
     }
 }
@@ -137,9 +137,9 @@ fn producer_ids_are_unique_across_leaders() {
 #[test]
 fn each_block_of_producer_ids_costs_one_entry() {
     let mut world = World::registered();
-    let leader = world.leader(GroupId::COORDINATOR);
+    let leader = world.leader(GroupId::METADATA);
     let last = |world: &mut World| {
-        world.node(leader).disk.live[&GroupId::COORDINATOR]
+        world.node(leader).disk.live[&GroupId::METADATA]
             .log
             .last()
             .index
@@ -341,8 +341,8 @@ fn a_replication_factor_above_the_voter_limit_is_rejected() {
             .expect("registers");
     }
 
-    let leader = world.leader(GroupId::COORDINATOR);
-    let before = world.nodes[&leader].last(GroupId::COORDINATOR);
+    let leader = world.leader(GroupId::METADATA);
+    let before = world.nodes[&leader].last(GroupId::METADATA);
     for asked in [10, 16, u32::MAX] {
         let mut command = world.topic("wide", Some(1), &[]);
         if let ControllerCommand::CreateTopic { replication, .. } = &mut command {
@@ -362,7 +362,7 @@ fn a_replication_factor_above_the_voter_limit_is_rejected() {
     }
 
     assert_eq!(
-        world.nodes[&leader].last(GroupId::COORDINATOR),
+        world.nodes[&leader].last(GroupId::METADATA),
         before,
         "nothing is appended"
     );
@@ -381,7 +381,7 @@ fn every_replica_skips_an_invalid_metadata_record() {
     let mut world = World::registered();
     let kept = world.create_topic("kept", 1);
     world.produce(kept, "a").expect("acknowledged");
-    world.converged(GroupId::COORDINATOR);
+    world.converged(GroupId::METADATA);
     for node in [N1, N2, N3] {
         world.end(node, End::Killed);
     }
@@ -407,13 +407,13 @@ fn every_replica_skips_an_invalid_metadata_record() {
             .node(node)
             .disk
             .live
-            .get_mut(&GroupId::COORDINATOR)
+            .get_mut(&GroupId::METADATA)
             .expect("is here")
             .log;
         let last = log.last();
         let entry = EntryId::new(last.term, last.index.next());
         let body = EntryBody::Metadata(vec![record.clone()]);
-        let info = EntryInfo::new(GroupId::COORDINATOR, entry, log.next_offset(), body);
+        let info = EntryInfo::new(GroupId::METADATA, entry, log.next_offset(), body);
 
         log.push(Stored { info, text: None });
     }
@@ -466,7 +466,7 @@ fn a_retried_topic_creation_succeeds_and_a_second_one_fails() {
 #[test]
 fn two_commands_in_flight_do_not_contradict_each_other() {
     let mut world = World::registered();
-    let leader = world.leader(GroupId::COORDINATOR);
+    let leader = world.leader(GroupId::METADATA);
     let deadline = world.deadline(Duration::from_secs(5));
     let mut asked = Vec::new();
 
@@ -499,7 +499,7 @@ fn two_commands_in_flight_do_not_contradict_each_other() {
 #[test]
 fn a_command_without_a_majority_has_an_unknown_outcome() {
     let mut world = World::registered();
-    let leader = world.leader(GroupId::COORDINATOR);
+    let leader = world.leader(GroupId::METADATA);
     world.isolate(leader);
     let command = world.topic("orders", Some(1), &[]);
     assert_eq!(
@@ -778,7 +778,7 @@ fn a_node_that_lost_a_deletion_record_does_not_reopen_the_group() {
     world.produce(group, "a").expect("acknowledged");
     world.converged(group);
 
-    let before = world.node(N3).disk.live[&GroupId::COORDINATOR].clone();
+    let before = world.node(N3).disk.live[&GroupId::METADATA].clone();
     let delete = ControllerCommand::DeleteTopic {
         name: "orders".to_owned(),
         id: None,
@@ -796,7 +796,7 @@ fn a_node_that_lost_a_deletion_record_does_not_reopen_the_group() {
         .node(N3)
         .disk
         .live
-        .insert(GroupId::COORDINATOR, before)
+        .insert(GroupId::METADATA, before)
         .expect("it has one");
 
     world.isolate(N3);
@@ -810,7 +810,7 @@ fn a_node_that_lost_a_deletion_record_does_not_reopen_the_group() {
 
     // Once the lost entries are back, the node continues.
     world.end(N3, End::Killed);
-    world.node(N3).disk.live.insert(GroupId::COORDINATOR, whole);
+    world.node(N3).disk.live.insert(GroupId::METADATA, whole);
     world.heal();
     world.start(N3);
     image_everywhere(&mut world, |image| image.topics.is_empty());
@@ -841,7 +841,7 @@ fn recreating_a_topic_with_the_same_id_removes_the_old_groups() {
     // One node learns of the deletion and the creation at once.
     let away = [N1, N2, N3]
         .into_iter()
-        .find(|node| *node != world.leader(GroupId::COORDINATOR))
+        .find(|node| *node != world.leader(GroupId::METADATA))
         .expect("two");
     world.isolate(away);
 
@@ -890,7 +890,7 @@ fn the_metadata_log_is_trimmed_and_a_restart_restores_a_snapshot() {
     world.run_for(Duration::from_secs(1));
 
     for node in [N1, N2, N3] {
-        let log = &world.node(node).disk.live[&GroupId::COORDINATOR].log;
+        let log = &world.node(node).disk.live[&GroupId::METADATA].log;
         let start = log.start.previous.index.get();
         let last = log.last().index.get();
         assert!(start > 10 && last - start < 60, "{start} to {last}");
@@ -922,7 +922,7 @@ fn a_broker_behind_the_metadata_log_start_catches_up_from_a_snapshot() {
     world.create_topic("kept", 1);
     world.run_for(Duration::from_secs(1));
 
-    let leader = world.leader(GroupId::COORDINATOR);
+    let leader = world.leader(GroupId::METADATA);
     let away = [N1, N2, N3]
         .into_iter()
         .find(|node| *node != leader)
@@ -942,7 +942,7 @@ fn a_broker_behind_the_metadata_log_start_catches_up_from_a_snapshot() {
         image.topics.named("last").is_some() && image.topics.named("gone").is_none()
     });
 
-    let start = world.node(away).disk.live[&GroupId::COORDINATOR]
+    let start = world.node(away).disk.live[&GroupId::METADATA]
         .log
         .start
         .previous
@@ -957,7 +957,7 @@ fn a_broker_behind_the_metadata_log_start_catches_up_from_a_snapshot() {
 #[test]
 fn an_upgrade_is_not_finalized_at_the_level_of_a_process_that_has_been_replaced() {
     let mut world = World::registered();
-    let controller = world.leader(GroupId::COORDINATOR);
+    let controller = world.leader(GroupId::METADATA);
     let restarted = if controller == N1 { N2 } else { N1 };
     let finalize = ControllerCommand::RaiseFeatureLevel { level: 0 };
 

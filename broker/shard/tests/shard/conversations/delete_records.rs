@@ -134,7 +134,7 @@ fn invalid_deletions_are_rejected() {
     let request = world.delete(leader, GroupId(4713), upto(5));
     assert_eq!(world.deleted(request), Err(DeleteError::UnknownGroup));
 
-    let request = world.delete(leader, GroupId::COORDINATOR, upto(0));
+    let request = world.delete(leader, GroupId::METADATA, upto(0));
     assert_eq!(world.deleted(request), Err(DeleteError::UnknownGroup));
 
     let command = world.topic("state", Some(1), &[("cleanup.policy", "compact")]);

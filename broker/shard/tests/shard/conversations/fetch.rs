@@ -378,7 +378,7 @@ fn a_follower_that_starts_with_a_skewed_clock_deletes_no_records() {
 #[test]
 fn a_fetch_that_waits_on_a_follower_gets_no_records_of_a_later_term() {
     // The follower either becomes the leader or follows a new one.
-    for heir in [0, 1] {
+    for successor in [0, 1] {
         let (mut world, group) = World::with_topic();
         world.produce(group, "a").expect("written");
         world.converged(group);
@@ -414,10 +414,10 @@ fn a_fetch_that_waits_on_a_follower_gets_no_records_of_a_later_term() {
         world.ask(leader, |request| Event::Transfer {
             request,
             group: Some(group),
-            to: Some(followers[heir]),
+            to: Some(followers[successor]),
         });
         world.until("the new leader", |world| {
-            (world.leader(group) == followers[heir]).then_some(())
+            (world.leader(group) == followers[successor]).then_some(())
         });
         world.produce(group, "b").expect("written");
 

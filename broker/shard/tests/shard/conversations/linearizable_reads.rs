@@ -87,7 +87,7 @@ fn a_follower_reads_as_soon_as_it_learns_the_feature_level_of_its_leader() {
 fn a_learner_reads_acknowledged_entries() {
     let mut world = World::registered();
     let learner = NodeId(4);
-    let group = GroupId::COORDINATOR;
+    let group = GroupId::METADATA;
     world.add(learner);
     world.register(learner, Incarnation(4)).expect("registered");
     world.run_for(Duration::from_secs(2));

@@ -64,7 +64,7 @@ fn leadership(world: &mut World, group: GroupId) -> (NodeId, Term) {
 fn set_stopped(world: &mut World, node: NodeId, groups: &[GroupId]) {
     let process = world.node(node).process.as_mut().expect("it runs");
     process
-        .pulse
+        .heartbeat
         .set_stopped_machines(&groups.iter().copied().collect());
     world.run_for(Duration::from_secs(3));
 }

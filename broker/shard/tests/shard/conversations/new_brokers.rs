@@ -59,7 +59,7 @@ fn a_metadata_learner_rediscovers_its_leader_after_a_disconnect() {
     world.create_topic("t", 1);
     world.knows(N4, "t");
 
-    let leader = world.leader(GroupId::COORDINATOR);
+    let leader = world.leader(GroupId::METADATA);
     for change in [LivenessChange::Down, LivenessChange::Up] {
         world.node(N4).submit(Event::Liveness {
             peer: leader,
@@ -69,12 +69,12 @@ fn a_metadata_learner_rediscovers_its_leader_after_a_disconnect() {
 
     world.until("the leader on node 4", |world| {
         let process = world.node(N4).process.as_ref()?;
-        (process.leaders.get(&GroupId::COORDINATOR)?.1 == Some(leader)).then_some(())
+        (process.leaders.get(&GroupId::METADATA)?.1 == Some(leader)).then_some(())
     });
 
     // Let both events be handled, and check that the leader is still known.
     world.run_for(Duration::from_secs(1));
-    let known = world.node(N4).process.as_ref().expect("runs").leaders[&GroupId::COORDINATOR];
+    let known = world.node(N4).process.as_ref().expect("runs").leaders[&GroupId::METADATA];
     assert_eq!(known.1, Some(leader));
 }
 
@@ -92,8 +92,8 @@ fn the_maximum_number_of_brokers_all_replicate_the_metadata() {
         .register(NodeId(most + 1), Incarnation(1))
         .expect_err("one too many");
     world.until("all of them", |world| {
-        let leader = world.leader(GroupId::COORDINATOR);
-        let membership = world.describe(leader, GroupId::COORDINATOR)?.membership;
+        let leader = world.leader(GroupId::METADATA);
+        let membership = world.describe(leader, GroupId::METADATA)?.membership;
         (membership.all().count() == BROKERS_MAX).then_some(())
     });
 
@@ -129,9 +129,9 @@ fn a_joining_broker_learns_the_metadata_and_can_hold_replicas() {
         world.knows(N4, "later");
         assert_eq!(world.read_all(group), ["before", "after"]);
 
-        let leader = world.leader(GroupId::COORDINATOR);
+        let leader = world.leader(GroupId::METADATA);
         let told = world
-            .describe(leader, GroupId::COORDINATOR)
+            .describe(leader, GroupId::METADATA)
             .expect("it is there")
             .membership;
         assert_eq!((told.voters, told.learners), (vec![N1, N2, N3], vec![N4]));

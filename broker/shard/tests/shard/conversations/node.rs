@@ -42,7 +42,7 @@ pub struct Outgoing {
 
 /// A running process.
 pub struct Process {
-    pub pulse: HeartbeatMonitor,
+    pub heartbeat: HeartbeatMonitor,
     pub shards: Vec<Shard>,
     pub inboxes: Vec<VecDeque<Event<Payload>>>,
     pub boot: BootId,
@@ -115,9 +115,9 @@ impl Node {
         assert!(self.process.is_none(), "runs already");
         let shards: Vec<Shard> = (0..SHARDS).map(|shard| Shard::new(config(shard))).collect();
         let first = config(0);
-        let pulse = HeartbeatMonitor::new(first.node, SHARDS, first.timings, first.peers, now);
+        let heartbeat = HeartbeatMonitor::new(first.node, SHARDS, first.timings, first.peers, now);
         self.process = Some(Process {
-            pulse,
+            heartbeat,
             boot: config(0).boot,
             inboxes: shards.iter().map(|_| VecDeque::new()).collect(),
             shards,
@@ -226,7 +226,7 @@ impl Node {
             return;
         };
         let mut beats = Vec::new();
-        listen(&mut process.pulse, &mut beats);
+        listen(&mut process.heartbeat, &mut beats);
         self.carry_out(beats, &mut Outgoing::default());
     }
 
@@ -236,9 +236,11 @@ impl Node {
             return;
         };
         let progress = ChangeProgress::of_shards(process.shards.iter().map(Shard::change_progress));
-        process.pulse.set_topic_changes(progress, now.monotonic);
-        process.pulse.set_controller(process.shards[0].controller());
-        if process.pulse.deadline() > now.monotonic {
+        process.heartbeat.set_topic_changes(progress, now.monotonic);
+        process
+            .heartbeat
+            .set_controller(process.shards[0].controller());
+        if process.heartbeat.deadline() > now.monotonic {
             return;
         }
 
@@ -270,7 +272,7 @@ impl Node {
             recorded: 0,
         };
 
-        process.pulse.tick(now, vitals, &mut beats);
+        process.heartbeat.tick(now, vitals, &mut beats);
         self.carry_out(beats, out);
     }
 
@@ -311,7 +313,7 @@ impl Node {
         let round = process.round.as_ref().map(|round| round.done_at);
         shards
             .chain(round)
-            .chain([process.pulse.deadline()])
+            .chain([process.heartbeat.deadline()])
             .min()
             .map(|at| at.max(now))
     }
@@ -565,7 +567,7 @@ impl Node {
                 found: None,
             }),
             Effect::PublishImage(image) => {
-                process.pulse.add_peers(image.brokers.keys().copied());
+                process.heartbeat.add_peers(image.brokers.keys().copied());
                 for inbox in process.inboxes.iter_mut().skip(1) {
                     inbox.push_back(Event::Image(image.clone()));
                 }

@@ -362,7 +362,7 @@ fn a_metadata_voter_that_stays_down_is_replaced() {
         world.run_for(Duration::from_secs(seconds));
         assert_eq!(
             world
-                .describe(N1, GroupId::COORDINATOR)
+                .describe(N1, GroupId::METADATA)
                 .expect("there")
                 .membership
                 .voters,
@@ -392,6 +392,6 @@ fn the_automatic_mode_shortens_the_wait_for_a_voter_that_is_already_down() {
         .expect("updated");
     world.run_for(Duration::from_secs(5));
 
-    let description = world.describe(N1, GroupId::COORDINATOR).expect("there");
+    let description = world.describe(N1, GroupId::METADATA).expect("there");
     assert_eq!(description.membership.voters, [N1, N3, spare]);
 }

@@ -564,7 +564,7 @@ fn oversized_and_misdirected_batches_are_rejected() {
     let request = world.send(N1, GroupId(4711), "x");
     assert_eq!(world.produced(request), Err(ProduceError::UnknownGroup));
 
-    let request = world.send(N1, GroupId::COORDINATOR, "x");
+    let request = world.send(N1, GroupId::METADATA, "x");
     assert_eq!(
         world.produced(request),
         Err(ProduceError::UnknownGroup),

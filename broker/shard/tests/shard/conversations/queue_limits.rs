@@ -82,8 +82,8 @@ fn too_many_parked_fetches_are_rejected_as_busy() {
 #[test]
 fn too_many_waiting_commands_are_rejected_as_busy() {
     let mut world = World::registered();
-    let leader = world.leader(GroupId::COORDINATOR);
-    world.muted.insert(GroupId::COORDINATOR);
+    let leader = world.leader(GroupId::METADATA);
+    world.muted.insert(GroupId::METADATA);
 
     let deadline = world.deadline(Duration::from_secs(5));
     let command = ControllerCommand::AllocateProducerIds;

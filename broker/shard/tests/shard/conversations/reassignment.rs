@@ -192,7 +192,7 @@ fn a_returning_replica_is_not_promoted_while_its_broker_lacks_both_moves() {
     let mut texts = Vec::new();
     world.write(group, &mut texts, 5);
 
-    let controller = world.leader(GroupId::COORDINATOR);
+    let controller = world.leader(GroupId::METADATA);
     let leader = world.leader(group);
     let lagging = ALL
         .into_iter()
@@ -203,7 +203,7 @@ fn a_returning_replica_is_not_promoted_while_its_broker_lacks_both_moves() {
         image.topics.named(TOPIC).unwrap().partitions[0].is_moving()
     };
 
-    world.cut_replica = Some((GroupId::COORDINATOR, lagging));
+    world.cut_replica = Some((GroupId::METADATA, lagging));
     world.place(&[leader]).expect("accepted");
     world.until("the first move completes", |world| {
         (!is_moving(world)).then_some(())

@@ -185,7 +185,7 @@ fn snapshots_on_demand_trim_the_metadata_log() {
 
     world.run_for(Duration::from_secs(1));
     assert_eq!(
-        world.node(N1).disk.live[&GroupId::COORDINATOR]
+        world.node(N1).disk.live[&GroupId::METADATA]
             .log
             .entries
             .len(),

@@ -87,7 +87,7 @@ fn a_new_leaders_latest_offset_covers_every_acknowledged_record() {
 #[test]
 fn a_deposed_controller_answers_no_command_from_stale_metadata() {
     let (mut world, _) = World::with_topic();
-    let old = world.leader(GroupId::COORDINATOR);
+    let old = world.leader(GroupId::METADATA);
     let same = ControllerCommand::AlterTopic {
         name: "orders".into(),
         configs: BTreeMap::new(),
@@ -112,7 +112,7 @@ fn a_deposed_controller_answers_no_command_from_stale_metadata() {
         })
     });
 
-    let new = successor(&mut world, GroupId::COORDINATOR, old);
+    let new = successor(&mut world, GroupId::METADATA, old);
     let make = world.topic("later", Some(1), &[]);
     world.command_on(new, make).expect("a majority agrees");
 

@@ -139,7 +139,7 @@ fn a_node_with_a_full_disk_transfers_its_leaderships() {
     world.node(N2).submit(Event::DiskSpace(FULL));
 
     let began = world.now;
-    for group in groups.iter().copied().chain([GroupId::COORDINATOR]) {
+    for group in groups.iter().copied().chain([GroupId::METADATA]) {
         world.until("the node with disk space leads", |world| {
             (world.leader(group) == N3).then_some(())
         });

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 /// Returns a broker that is not the controller, and the third broker.
 fn followers(world: &mut World) -> (NodeId, NodeId) {
-    let controller = world.leader(GroupId::COORDINATOR);
+    let controller = world.leader(GroupId::METADATA);
     let mut others = [N1, N2, N3].into_iter().filter(|node| *node != controller);
     (others.next().unwrap(), others.next().unwrap())
 }
@@ -81,7 +81,7 @@ fn a_broker_that_lacks_a_change_neither_stays_nor_becomes_the_leader() {
     });
 
     // The leader still reaches one follower.
-    let controller = world.leader(GroupId::COORDINATOR);
+    let controller = world.leader(GroupId::METADATA);
     world
         .cut
         .extend([(outdated, controller), (controller, outdated)]);
@@ -89,7 +89,7 @@ fn a_broker_that_lacks_a_change_neither_stays_nor_becomes_the_leader() {
     assert!(!leads(&mut world, outdated, group));
 
     // Now it hears every heartbeat, and only lacks the metadata.
-    world.cut_replica = Some((GroupId::COORDINATOR, outdated));
+    world.cut_replica = Some((GroupId::METADATA, outdated));
     world.heal();
     world.run_for(Duration::from_secs(2));
     hand_over(&mut world);

@@ -22,14 +22,14 @@ fn place(replicas: &[NodeId]) -> ControllerCommand {
     }
 }
 
-fn recover(world: &mut World, group: GroupId, wish: u64) -> ControllerCommand {
+fn recover(world: &mut World, group: GroupId, assignment_epoch: u64) -> ControllerCommand {
     let term = world.describe(N1, group).expect("there").term;
     ControllerCommand::RecoverPartition {
         name: "orders".to_owned(),
         index: PartitionIndex(0),
         survivor: N1,
         term,
-        assignment_epoch: wish,
+        assignment_epoch,
     }
 }
 
@@ -84,7 +84,7 @@ fn recovered() -> (World, GroupId) {
 /// Restarts the replicas that formed the lost majority, at first with outdated metadata. Checks that they end up with
 /// the surviving replica's log.
 fn assert_not_undone(mut world: World, group: GroupId) {
-    world.muted.insert(GroupId::COORDINATOR);
+    world.muted.insert(GroupId::METADATA);
     for node in [N4, N5] {
         world.start(node);
     }
@@ -127,7 +127,7 @@ fn restarted_with_older_metadata() -> (World, GroupId) {
     world.run_for(Duration::from_secs(3));
     world.start(N1);
     world.run_for(Duration::from_secs(3));
-    let older = world.node(N1).disk.live[&GroupId::COORDINATOR].clone();
+    let older = world.node(N1).disk.live[&GroupId::METADATA].clone();
 
     world.holds_reports = true;
     let command = recover(&mut world, group, 1);
@@ -138,8 +138,8 @@ fn restarted_with_older_metadata() -> (World, GroupId) {
     for node in [N1, N2, N3] {
         world.end(node, End::Killed);
     }
-    world.node(N1).disk.live.insert(GroupId::COORDINATOR, older);
-    world.muted.insert(GroupId::COORDINATOR);
+    world.node(N1).disk.live.insert(GroupId::METADATA, older);
+    world.muted.insert(GroupId::METADATA);
     world.holds_reports = false;
     world.start(N1);
     world.run_for(Duration::from_secs(5));
@@ -335,7 +335,7 @@ fn an_interrupted_metadata_recovery_is_atomic() {
         );
         assert_eq!(
             world
-                .describe(N1, GroupId::COORDINATOR)
+                .describe(N1, GroupId::METADATA)
                 .expect("there")
                 .failure,
             None
@@ -437,7 +437,7 @@ fn a_joining_survivor_completes_an_interrupted_recovery() {
     leave_a_joining_survivor(&mut world, group, &[N4, N5]);
 
     let command = recover(&mut world, group, 1);
-    let leader = world.leader(GroupId::COORDINATOR);
+    let leader = world.leader(GroupId::METADATA);
     interrupt_recovery(&mut world, group, command, leader);
 
     let sent = world.send(N1, group, "new");
@@ -452,12 +452,12 @@ fn a_joining_survivor_completes_an_interrupted_recovery() {
 #[test]
 fn an_interrupted_metadata_recovery_on_a_joining_survivor_can_be_retried() {
     let mut world = World::registered();
-    leave_a_joining_survivor(&mut world, GroupId::COORDINATOR, &[N2, N3]);
+    leave_a_joining_survivor(&mut world, GroupId::METADATA, &[N2, N3]);
     let lost = [N2, N3]
         .map(|node| (node, Incarnation(node.0.into())))
         .to_vec();
     let recover = ControllerCommand::RecoverMetadata { lost };
-    interrupt_recovery(&mut world, GroupId::COORDINATOR, recover.clone(), N1);
+    interrupt_recovery(&mut world, GroupId::METADATA, recover.clone(), N1);
     assert_eq!(
         world.command_on(N1, recover.clone()),
         Err(ControllerError::Busy),

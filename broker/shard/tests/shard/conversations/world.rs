@@ -188,9 +188,9 @@ impl World {
         for peer in self.running().into_iter().filter(|peer| *peer != id) {
             let now = self.now;
             self.node(peer)
-                .with_heartbeats(|pulse, beats| pulse.connected(id, now, beats));
+                .with_heartbeats(|heartbeat, beats| heartbeat.connected(id, now, beats));
             self.node(id)
-                .with_heartbeats(|pulse, beats| pulse.connected(peer, now, beats));
+                .with_heartbeats(|heartbeat, beats| heartbeat.connected(peer, now, beats));
         }
     }
 
@@ -203,7 +203,7 @@ impl World {
         }
         for peer in self.running() {
             self.node(peer)
-                .with_heartbeats(|pulse, beats| pulse.refused(id, beats));
+                .with_heartbeats(|heartbeat, beats| heartbeat.refused(id, beats));
         }
     }
 
@@ -316,7 +316,7 @@ impl World {
             return;
         }
 
-        if let Some(leader) = self.find_leader(GroupId::COORDINATOR) {
+        if let Some(leader) = self.find_leader(GroupId::METADATA) {
             let deadline = self.deadline(Duration::from_secs(5));
             for command in core::mem::take(&mut self.reports) {
                 self.ask(leader, |request| Event::ControllerCommand {
@@ -356,8 +356,9 @@ impl World {
             PeerMessage::Heartbeat { boot, sign } => {
                 let now = self.clock();
                 let now = self.node(to).clocks(now);
-                self.node(to)
-                    .with_heartbeats(|pulse, beats| pulse.heard(from, boot, sign, now, beats));
+                self.node(to).with_heartbeats(|heartbeat, beats| {
+                    heartbeat.heard(from, boot, sign, now, beats)
+                });
                 return;
             }
             PeerMessage::Side { group, message } => Event::Side {
@@ -460,7 +461,7 @@ impl World {
         &mut self,
         command: ControllerCommand,
     ) -> Result<ControllerReply, ControllerError> {
-        let leader = self.leader(GroupId::COORDINATOR);
+        let leader = self.leader(GroupId::METADATA);
         self.command_on(leader, command)
     }
 

@@ -191,7 +191,7 @@ impl Cleanup {
         };
 
         // Such a recovery can also lose a topic's configs, its added partitions, or the record of its own recovery.
-        if image.recoveries > 0 && is_recent(GroupId::COORDINATOR, image.recoveries) {
+        if image.recoveries > 0 && is_recent(GroupId::METADATA, image.recoveries) {
             return Some(
                 "the backup retention has not passed since an unsafe recovery of the metadata",
             );

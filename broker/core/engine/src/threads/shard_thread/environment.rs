@@ -315,7 +315,7 @@ impl<S: PeerSender> Environment<RealDisk> for ShardEnvironment<S> {
         self.links
             .view
             .were_metadata_damaged
-            .fetch_or(group == GroupId::COORDINATOR, Ordering::Relaxed);
+            .fetch_or(group == GroupId::METADATA, Ordering::Relaxed);
     }
 
     fn segments_installed(&mut self, group: GroupId, through: Index) {

@@ -181,7 +181,7 @@ impl Cluster {
                     voters: voters.into_iter().collect(),
                     term: Term(1),
                     end: Offset::ZERO,
-                    assignment_epoch: record.changes.as_ref().unwrap().wish,
+                    assignment_epoch: record.changes.as_ref().unwrap().assignment_epoch,
                 });
             }
         }
