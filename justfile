@@ -1,4 +1,4 @@
-# Every check and benchmark has a recipe here. `just` lists them, and docs/testing.md explains them.
+# Every check and benchmark has a recipe here. `just` lists them, and docs/internals/testing.md explains them.
 # Recipes select the whole workspace, because `cargo -p` changes features and rebuilds dependencies.
 
 set positional-arguments := true

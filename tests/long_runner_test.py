@@ -282,7 +282,7 @@ class RealTable(unittest.TestCase):
                 self.assertIn(need.split()[0], self.runner["TABLE"]["builds"], real.name)
 
     def test_every_set_is_documented_and_no_step_has_its_name(self):
-        page = (ROOT / "docs/testing.md").read_text()
+        page = (ROOT / "docs/internals/testing.md").read_text()
 
         for real in self.steps:
             self.assertIn(f"| `{real.set}` |", page, real.name)

@@ -97,7 +97,7 @@ impl Client {
     ///
     /// # Errors
     /// [`TransactionError::Request`] if the id or the timeout is invalid, the client lacks the `Write` permission on
-    /// the id, the cluster's feature level is too low, or no coordinator answered in time.
+    /// the id, or no coordinator answered in time.
     pub async fn transactional_producer(
         &self,
         transactional_id: impl Into<String>,

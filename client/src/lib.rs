@@ -131,12 +131,3 @@ pub use raftline_proto::ids::{NodeId, Offset, PartitionIndex, SchemaId, Term};
 pub use raftline_proto::resp::reply::RedisReply;
 pub use raftline_proto::time::Timestamp;
 pub use wire::Pinning;
-
-/// Re-exports of the id and time types under the paths that the first release used, so that older programs still
-/// compile.
-#[deprecated(
-    note = "import these types from the crate root, for example `raftline_client::PartitionIndex`"
-)]
-pub mod proto {
-    pub use raftline_proto::{ids, time};
-}

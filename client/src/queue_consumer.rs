@@ -108,7 +108,7 @@ impl Client {
     ///
     /// # Errors
     /// [`ErrorCode::GroupTypeMismatch`](crate::ErrorCode::GroupTypeMismatch) if a consumer group has this id. Also
-    /// fails if a permission is missing, the cluster's feature level is too low, or no coordinator answered in time.
+    /// fails if a permission is missing, or no coordinator answered in time.
     pub async fn queue_consumer(
         &self,
         group: impl Into<String>,

@@ -175,7 +175,7 @@ mirrored! {
         /// The topic is internal, and clients may only read it.
         InternalTopic,
         /// The client lacks a permission for part of a call. If the whole call is denied, the broker returns the gRPC
-        /// status PERMISSION_DENIED instead of this code. Brokers use this code from feature level 4 on.
+        /// status PERMISSION_DENIED instead of this code.
         NotAuthorized,
         /// No such subject, version or schema.
         SchemaNotFound,

@@ -1,4 +1,4 @@
-//! The balancer's part of the metadata (docs/internals/balancer.md). Since feature level 16.
+//! The balancer's part of the metadata (docs/internals/balancer.md).
 
 use crate::ids::NodeId;
 use alloc::collections::BTreeSet;

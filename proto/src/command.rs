@@ -68,7 +68,7 @@ pub enum Command {
         /// The producers whose last write is at or below this entry are forgotten, unless they have an open transaction.
         through: Index,
     },
-    /// A part of a snapshot of the state machine that runs on this log. Other readers ignore it. Since feature level 3.
+    /// A part of a snapshot of the state machine that runs on this log. Other readers ignore it.
     MachineSnapshot {
         /// The part's number within its snapshot, from 0. Other entries may lie between the parts.
         part: u32,
@@ -77,9 +77,9 @@ pub enum Command {
         /// The state, in the machine's own encoding.
         state: Arc<[u8]>,
     },
-    /// The state of the link that copies this partition from another cluster. Since feature level 16.
+    /// The state of the link that copies this partition from another cluster.
     LinkState(Arc<LinkState>),
-    /// A change to the list of the partition's objects in the bucket. Since feature level 16.
+    /// A change to the list of the partition's objects in the bucket.
     Manifest(Arc<ManifestChange>),
 }
 

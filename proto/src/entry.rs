@@ -67,7 +67,7 @@ pub enum EntryKind {
     /// A placeholder that keeps the indexes and offsets of entries removed by compaction. Readers see one placeholder
     /// per index, without a payload. On disk, a single one may represent many consecutive entries (see [`gap`]).
     Gap = 6,
-    /// A [`SnapshotPart`]. Only in the metadata group. Since feature level 3.
+    /// A [`SnapshotPart`]. Only in the metadata group.
     Snapshot = 7,
 }
 

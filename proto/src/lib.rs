@@ -45,10 +45,6 @@ pub mod unary;
 
 pub use raftline_model::{access, ids, time};
 
-/// The prefix of the message that a broker sends to a gRPC client on a Kafka port, in the HTTP/2 frame that closes the
-/// connection.
-pub const PROTOCOL_MISMATCH_PREFIX: &str = released_texts::KAFKA_PORT_PREFIX;
-
 /// The gRPC header that carries the client id, for quotas and the audit log. Without it, the user agent is used.
 pub const CLIENT_ID_HEADER: &str = "raftline-client-id";
 

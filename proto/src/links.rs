@@ -1,4 +1,4 @@
-//! The metadata of cluster links (docs/internals/links.md). Since feature level 16.
+//! The metadata of cluster links (docs/internals/links.md).
 
 use crate::access::AccessRecord;
 use crate::ids::{ClusterId, Offset, TopicId};
@@ -81,8 +81,7 @@ pub struct TopicLink {
     pub end_offsets: Vec<Offset>,
     /// The backup that takes the place of a link. Such a topic skips the phase [`CopyPhase::Ending`].
     pub restore: Option<Arc<TopicRestore>>,
-    /// For a topic that `link reverse` adopted, a time before which the source wrote no record of its own. Since
-    /// feature level 17.
+    /// For a topic that `link reverse` adopted, a time before which the source wrote no record of its own.
     pub adopted_synced_at: Option<Timestamp>,
 }
 

@@ -1,4 +1,4 @@
-//! A partition's manifest: the list of its objects in the bucket (docs/internals/tiering.md). Since feature level 16.
+//! A partition's manifest: the list of its objects in the bucket (docs/internals/tiering.md).
 
 mod codec;
 

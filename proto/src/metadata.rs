@@ -55,7 +55,7 @@ pub enum MetadataRecord {
         id: TopicId,
         partitions: Vec<PartitionRecord>,
     },
-    /// Starts or completes a change of a partition's replicas. Since feature level 6.
+    /// Starts or completes a change of a partition's replicas.
     PartitionPlaced {
         id: TopicId,
         index: PartitionIndex,
@@ -64,68 +64,66 @@ pub enum MetadataRecord {
     },
     /// Removes a broker, and permanently bans its data directory from the cluster. Its replicas count as lost, and are
     /// rebuilt when the node returns with an empty disk. In a snapshot, this record lists a directory that was banned
-    /// earlier. Since feature level 6.
+    /// earlier.
     BrokerRemoved {
         node: NodeId,
         incarnation: Incarnation,
     },
-    /// Replaces all of a broker's dynamic configs. Since feature level 6.
+    /// Replaces all of a broker's dynamic configs.
     BrokerConfigured {
         node: NodeId,
         configs: BTreeMap<String, String>,
     },
-    /// Replaces all of a share group's configs. Since feature level 15.
+    /// Replaces all of a share group's configs.
     GroupConfigured {
         group: String,
         configs: BTreeMap<String, String>,
     },
-    /// Replaces the cluster-wide defaults of topic configs, which have the names of Kafka's broker configs. Since
-    /// feature level 16. From level 18, it also holds the brokers' `--default-*` options.
+    /// Replaces the cluster-wide defaults of topic configs, which have the names of Kafka's broker configs. From level 18, it also holds the brokers' `--default-*` options.
     TopicDefaults { configs: BTreeMap<String, String> },
     /// Starts, advances or ends the tracking of a topic's deletion or config change. Since feature level 18.
     TopicChange(TopicChange),
-    /// Changes a user, an ACL or a quota. Since feature level 10.
+    /// Changes a user, an ACL or a quota.
     Access(AccessRecord),
-    /// Binds a user to a table, or removes a binding. Since feature level 16.
+    /// Binds a user to a table, or removes a binding.
     TableBound(TableBinding),
-    /// Changes a cluster link, or one of its topics, ACLs or quotas. Since feature level 16.
+    /// Changes a cluster link, or one of its topics, ACLs or quotas.
     Link(LinkChange),
-    /// Replaces the identity of the bucket and the settings of backups. Since feature level 17.
+    /// Replaces the identity of the bucket and the settings of backups.
     Backups(Arc<BackupState>),
-    /// Replaces the balancer's state. Since feature level 16.
+    /// Replaces the balancer's state.
     Balancer(BalancerState),
-    /// Stores the balancer's last change to some partitions of a topic. Since feature level 16.
+    /// Stores the balancer's last change to some partitions of a topic.
     MovesMarked {
         id: TopicId,
         marks: BTreeMap<PartitionIndex, MoveMark>,
     },
-    /// Sets the brokers that should be the voters of the metadata group. Since feature level 6.
+    /// Sets the brokers that should be the voters of the metadata group.
     CoordinatorVoters {
         /// At least one voter, in ascending order.
         voters: Vec<NodeId>,
         /// The configured number of voters, or zero if it was never set.
         wanted: u32,
     },
-    /// Records an unsafe recovery of the metadata group, after it lost its majority. Since feature level 7.
+    /// Records an unsafe recovery of the metadata group, after it lost its majority.
     CoordinatorRecovered {
         /// The number of unsafe recoveries of the metadata group so far.
         epoch: u64,
     },
     /// Marks partitions' preferred leaders as chosen by an operator, so that the controller does not change them, or
-    /// removes that mark. Since level 8.
+    /// removes that mark.
     LeadersPinned {
         id: TopicId,
         /// The partitions, in ascending order.
         partitions: Vec<PartitionIndex>,
         is_pinned: bool,
     },
-    /// Raises the feature level, which all brokers support. The cluster may then write that level's formats. Since
-    /// level 2.
+    /// Raises the feature level, which all brokers support. The cluster may then write that level's formats.
     FeatureLevel {
         /// The new level, which is higher than the previous one.
         level: u32,
     },
-    /// The state from which Raft group ids are allocated. Only in snapshots. Since feature level 3.
+    /// The state from which Raft group ids are allocated. Only in snapshots.
     Groups {
         /// The next group id to allocate.
         next: GroupId,
@@ -186,9 +184,9 @@ pub struct BrokerRecord {
     /// The advertised `host:port` of each Kafka listener, by name. A client receives each broker's address for the
     /// listener name through which it connected.
     pub kafka: BTreeMap<String, String>,
-    /// The broker's failure domain, such as a rack or a zone. Since level 6.
+    /// The broker's failure domain, such as a rack or a zone.
     pub rack: Option<String>,
-    /// The names of the applications' state machines that the broker can run. Since level 16.
+    /// The names of the applications' state machines that the broker can run.
     pub machines: BTreeSet<String>,
 }
 
@@ -245,12 +243,11 @@ pub struct ReplicaChanges {
     /// The number of reassignments requested so far (the assignment epoch). The leader includes this number when it
     /// reports a reassignment as complete, to identify that reassignment.
     pub assignment_epoch: u64,
-    /// The most recent unsafe recovery. Since level 7.
+    /// The most recent unsafe recovery.
     pub recovery: Option<UnsafeRecovery>,
-    /// The brokers whose current or future replica stores no records, in ascending order. Since level 7.
+    /// The brokers whose current or future replica stores no records, in ascending order.
     pub witnesses: Vec<NodeId>,
-    /// The restores and completed unsafe recoveries, oldest first. At most [`crate::limits::SETBACKS_MAX`]. Since
-    /// level 16.
+    /// The restores and completed unsafe recoveries, oldest first. At most [`crate::limits::SETBACKS_MAX`].
     pub setbacks: Vec<Setback>,
 }
 

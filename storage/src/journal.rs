@@ -380,13 +380,11 @@ impl<D: Disk> SharedJournal<D> {
     /// Their fsync jobs (tickets) then have nothing left to do, and complete with the journal write. If several
     /// writes are in flight, confirm their tickets in the order in which the writes began.
     ///
-    /// If the journal file does not exist, schedules its creation if this batch would have benefited and `may_create`
-    /// allows it.
+    /// If the journal file does not exist, schedules its creation if this batch would have benefited.
     pub fn absorb_tickets<'t>(
         &mut self,
         now: Monotonic,
         tickets: impl ExactSizeIterator<Item = &'t mut SyncTicket<D>>,
-        may_create: impl FnOnce() -> bool,
     ) -> Option<JournalWrite<D>> {
         // This comes first, because a failure of the previous write is known only once that write has ended.
         if !self.prepare_write() {
@@ -397,10 +395,7 @@ impl<D: Disk> SharedJournal<D> {
         }
 
         if !matches!(self.file, JournalFile::Open(_)) {
-            if matches!(self.file, JournalFile::Absent)
-                && tickets.len() >= self.round_logs_min
-                && may_create()
-            {
+            if matches!(self.file, JournalFile::Absent) && tickets.len() >= self.round_logs_min {
                 self.file = JournalFile::Wanted;
             }
             return None;

@@ -24,7 +24,7 @@ ALLOCATING = re.compile(r"(malloc|calloc|realloc|memalign|posix_memalign|aligned
 IN_ALLOCATOR = re.compile(rf"_*mi_|_int_|_mid_memalign|{ALLOCATING.pattern}")
 TICKS = os.sysconf("SC_CLK_TCK")
 # Flags for a log line whenever a group opens or changes its role.
-ROLES_LOGGED = {"log-level": "info,raftline_broker::engine::shard_thread=debug"}
+ROLES_LOGGED = {"log-level": "info,raftline_engine::threads::shard_thread=debug"}
 
 
 def parse_options(description, **options):

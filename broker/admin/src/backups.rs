@@ -38,8 +38,6 @@ use raftline_services::inquiry::backups::{BackupInquiry, Purpose};
 use raftline_services::local_node::LocalNode;
 use raftline_services::tiering::Tiering;
 use raftline_services::tiering::guard::GuardedBucket;
-use raftline_shard::limits::TIERING_LEVEL;
-use raftline_shard::upgrade_hint::upgrade_hint;
 use raftline_tiering::archiver::UploadError;
 use raftline_tiering::backup::cut::Interruption;
 use raftline_tiering::backup::inspection::CatalogReport;
@@ -181,12 +179,6 @@ impl Backups {
                 "the cluster is still starting: try again".to_owned(),
             ));
         };
-        if image.feature_level < TIERING_LEVEL {
-            let hint = upgrade_hint(TIERING_LEVEL, image.feature_level);
-            return Err(OperationError::Disabled(format!(
-                "backups are not available yet: {hint}"
-            )));
-        }
 
         Ok(Destination {
             bucket: Arc::clone(bucket),

@@ -2,7 +2,7 @@
 //! filtering of the response.
 
 use crate::table::{self, Call, Destination, Operation, Reply, Row, TypedOperation};
-use crate::{Admin, OperationError, operations, released};
+use crate::{Admin, OperationError, operations};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use raftline_proto::access::Resource;
@@ -70,7 +70,11 @@ impl Admin {
             .find(|row| (row.service, row.method) == (service, method))
             .filter(|row| row.destination != Destination::AnyBroker);
         let Some(row) = row else {
-            return Err(released::unsupported(self.broker.identity.node()));
+            let node = self.broker.identity.node();
+            return Err(OperationError::Disabled(format!(
+                "this operation is not available, because broker {node} runs a different version of Raftline. \
+                 Upgrade all brokers, then run `raftline cluster upgrade finalize`"
+            )));
         };
 
         let reply = (row.decode)(request)?.run(self.call_of(sender)).await?;
@@ -122,9 +126,6 @@ impl Admin {
                 Ok(reply) => {
                     let code = Code::from_i32(reply.error_code);
                     return Err(OperationError::with_code(code, reply.error_message));
-                }
-                Err(status) if status.code() == Code::Unimplemented => {
-                    released::ask(forwarder, node, row, request).await?
                 }
                 Err(status) => return Err(no_answer(node, &status.into())),
             };

@@ -10,7 +10,7 @@ use tonic::{Code, Status};
 /// The reason why an operation failed. The variant names are part of the protocol between brokers.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 pub enum OperationError {
-    /// The feature level is too low, a broker runs an older release, or it lacks an option.
+    /// A broker runs another release, or lacks an option.
     #[error("{0}")]
     Disabled(String),
     /// The caller lacks a permission.

@@ -22,7 +22,6 @@ use raftline_services::machines::monitor::MachineMonitor;
 use raftline_services::replicas::ReplicaReport;
 use raftline_shard::controller::internal_topics::AUDIT;
 use raftline_shard::controller::topic_changes::{blocking_brokers, pending_error};
-use raftline_shard::limits::ACCESS_LEVEL;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
@@ -144,13 +143,9 @@ impl Health {
             warnings.push(format!("{}: {warning}", self.broker.view.name_of(group)));
         }
         if self.broker.audit.is_stalled() {
-            let advice = if (1..ACCESS_LEVEL).contains(&self.broker.view.image().feature_level) {
-                "The cluster's upgrade is not finished: run `raftline cluster upgrade finalize`"
-            } else {
-                "Check that a majority of the topic's replicas is up"
-            };
             warnings.push(format!(
-                "audit events cannot be written to the topic {}, so they are queued in memory. {advice}",
+                "audit events cannot be written to the topic {}, so they are queued in memory. Check that a \
+                 majority of the topic's replicas is up",
                 AUDIT.name
             ));
         }
@@ -375,7 +370,7 @@ impl Health {
                 let can_vote = |node: &NodeId| {
                     peers
                         .get(node)
-                        .is_some_and(|peer| peer.votes.has(record.group))
+                        .is_some_and(|peer| peer.votes.contains(&record.group))
                 };
                 let serves_on = |node: &NodeId| in_sync.contains(node) && can_vote(node);
                 let needs_own =
@@ -479,16 +474,10 @@ impl Health {
 
         let mut peers = HashMap::new();
         for (node, told) in told {
-            let abilities = match told {
-                Ok(told) => PeerAbilities {
-                    votes: Votes::In(told.voting()),
-                    unready_machines: told.unready_machines.into_iter().collect_set(),
-                },
-                Err(status) if status.code() == Code::Unimplemented => PeerAbilities {
-                    votes: Votes::NeverLost,
-                    unready_machines: BTreeSet::new(),
-                },
-                Err(_) => continue,
+            let Ok(told) = told else { continue };
+            let abilities = PeerAbilities {
+                votes: told.voting(),
+                unready_machines: told.unready_machines.into_iter().collect_set(),
             };
             peers.insert(node, abilities);
         }
@@ -635,25 +624,9 @@ impl Health {
 
 /// Another broker's answer to the safe-to-stop check.
 struct PeerAbilities {
-    votes: Votes,
+    /// The Raft groups in which the broker can vote.
+    votes: BTreeSet<GroupId>,
     unready_machines: BTreeSet<GroupId>,
-}
-
-/// The Raft groups in which a broker can vote.
-enum Votes {
-    In(BTreeSet<GroupId>),
-    /// The broker can vote in all its Raft groups. It runs an older version that does not list those groups, but such a
-    /// version refuses to start at all if it has lost its saved Raft terms and votes.
-    NeverLost,
-}
-
-impl Votes {
-    fn has(&self, group: GroupId) -> bool {
-        match self {
-            Self::In(groups) => groups.contains(&group),
-            Self::NeverLost => true,
-        }
-    }
 }
 
 /// Whether a replica has caught up since the start.

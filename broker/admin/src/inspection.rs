@@ -14,13 +14,13 @@ pub(crate) mod overview;
 pub mod usage;
 pub mod writes;
 
+use crate::OperationError;
 use crate::backups::Backups;
 use crate::balancer::BalancerService;
 use crate::copy_checks::CopyChecks;
 use crate::health::Health;
 use crate::links::Links;
 use crate::recovery_checks::RecoveryCheck;
-use crate::released;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use raftline_engine::threads::handle::Shards;
@@ -28,6 +28,7 @@ use raftline_executor::payload::OutReply;
 use raftline_proto::ids::{GroupId, NodeId, Offset, PartitionIndex};
 use raftline_proto::transactions::Isolation;
 use raftline_services::broker::Broker;
+use raftline_services::inquiry::balancer::{BalancerInquiry, LoadAnswer};
 use raftline_services::inquiry::documents::{BrokerConfig, ReplicaLogState};
 use raftline_services::inquiry::{Inquiry, json_text};
 use raftline_services::limits::ROWS_MAX;
@@ -153,10 +154,10 @@ impl Inspection {
                     json_text(&self.broker.tiering.answer(*question).await),
                     Vec::new(),
                 ),
-                Inquiry::Balancer(inquiry) => (
-                    released::answer_balancer(&self.balancer, inquiry).await,
-                    Vec::new(),
-                ),
+                Inquiry::Balancer(BalancerInquiry::Load) => {
+                    let load = LoadAnswer::from(Box::pin(self.balancer.own_report()).await);
+                    (json_text(&Ok::<_, OperationError>(load)), Vec::new())
+                }
                 Inquiry::Writable(groups) => {
                     (json_text(&self.own_writable(groups).await), Vec::new())
                 }

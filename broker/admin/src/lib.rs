@@ -5,7 +5,7 @@
 //!
 //! | purpose | modules |
 //! | --- | --- |
-//! | Calls | [`mod@operations`], [`table`], `dispatch`, [`permissions`], [`api_errors`], `released` |
+//! | Calls | [`mod@operations`], [`table`], `dispatch`, [`permissions`], [`api_errors`] |
 //! | Monitoring | [`findings`], [`health`], [`inspection`], [`metrics`] |
 //! | Checks before data is deleted | `copy_checks`, `disk_loss_check`, `recovery_checks`, `clock_trust` |
 //! | Blocking work | `blocking` |
@@ -30,7 +30,6 @@ pub mod metrics;
 pub mod operations;
 pub mod permissions;
 mod recovery_checks;
-mod released;
 pub mod table;
 mod topic_restores;
 

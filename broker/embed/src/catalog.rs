@@ -7,10 +7,8 @@ use crate::{Error, Group, Node, StateMachine};
 use raftline_proto::access::Operation;
 use raftline_services::cluster::Reason;
 use raftline_shard::image::{MetadataImage, TopicImage};
-use raftline_shard::limits::MACHINES_LEVEL;
 use raftline_shard::topic_configs::machines::{self, machine_of};
 use raftline_shard::types::ControllerCommand;
-use raftline_shard::upgrade_hint::upgrade_hint;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
@@ -269,18 +267,6 @@ impl NodeContext {
         }
     }
 
-    /// Fails if the cluster's feature level is below `needed`.
-    pub async fn require_level(&self, needed: u32, retries: &mut Retries<'_>) -> Result<(), Error> {
-        if self.broker.view.image().feature_level < needed {
-            let level = self.current_metadata(retries).await?.feature_level;
-            if level < needed {
-                return Err(Error::Rejected(upgrade_hint(needed, level)));
-            }
-        }
-
-        Ok(())
-    }
-
     /// Waits for the controller's metadata after a start. The other nodes may start much later than this one.
     async fn wait_for_controller(&self, retries: &mut Retries<'_>) -> Result<(), Error> {
         let own = self.broker.identity.node();
@@ -327,9 +313,6 @@ impl NodeContext {
             if let Some(topic) = cluster.topic(name) {
                 return Ok(topic);
             }
-
-            // An older controller would only report an unknown topic config.
-            self.require_level(MACHINES_LEVEL, &mut retries).await?;
 
             let configs = options.configs(machine);
             let command = cluster.create_topic_command(

@@ -5,7 +5,6 @@ use crate::limits::TIMEOUT;
 use crate::session::Session;
 use crate::{Codec, Error, MESSAGE_BYTES_MAX, StateMachine};
 use bytes::Bytes;
-use raftline_applications::limits::SNAPSHOT_REQUESTS_LEVEL;
 use raftline_applications::messages::{Answer, ReadMode, Request};
 use raftline_proto::access::Operation;
 use raftline_proto::ids::{GroupId, TopicId};
@@ -175,9 +174,6 @@ impl GroupLink {
     async fn snapshot(&self) -> Result<(), Error> {
         self.admit(Operation::Alter)?;
         let mut retries = self.node.retries(self.timeout);
-        self.node
-            .require_level(SNAPSHOT_REQUESTS_LEVEL, &mut retries)
-            .await?;
 
         loop {
             match self.attempt(&Request::Snapshot, &retries).await {

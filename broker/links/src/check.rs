@@ -5,7 +5,6 @@ mod disk_space;
 use crate::context::{LinkContext, Mode};
 use crate::limits::{NAMES_AT_ONCE, SCHEMA_CHECK_TIMEOUT};
 use crate::missing::names;
-use crate::operations::check_level;
 use crate::problems::{Problem, Problems, Severity, error, problem, unreadable, warning};
 use crate::schemas::SchemaCache;
 use crate::settings::{Job, Selection, identify_source, to_record};
@@ -26,10 +25,9 @@ pub(crate) async fn run(
 ) -> Result<CheckLinkResponse, LinkError> {
     let mut link = to_record(request.link)?;
     let selection = Selection::of(&link).await?;
-    let image = context.confirmed_image().await?;
+    context.confirmed_image().await?;
 
     let mut problems = Problems::default();
-    problems.note(check_level(&image).map_err(|cause| error("feature_level", "", cause, "")));
 
     let mut response = CheckLinkResponse::default();
     if let Some((source, metadata)) = problems.note(identify_source(context, &mut link).await) {

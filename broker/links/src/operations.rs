@@ -13,9 +13,8 @@ use raftline_proto::ids::Offset;
 use raftline_proto::link_api as api;
 use raftline_proto::links::{Cutover, LinkRecord};
 use raftline_proto::ordering::CollectOrdered;
-use raftline_shard::controller::feature_levels::upgrade_hint;
 use raftline_shard::image::{MetadataImage, TopicImage};
-use raftline_shard::limits::{LINK_COMMAND_TOPICS_MAX, LINKS_LEVEL};
+use raftline_shard::limits::LINK_COMMAND_TOPICS_MAX;
 use raftline_shard::types::{LinkAction, Resumption};
 use std::collections::BTreeMap;
 
@@ -84,18 +83,6 @@ impl LinkOperations for LinkContext {
     }
 }
 
-/// Requires the feature level of links. An older controller could not explain its rejection.
-pub(crate) fn check_level(image: &MetadataImage) -> Result<(), LinkError> {
-    if image.feature_level >= LINKS_LEVEL {
-        return Ok(());
-    }
-
-    let hint = upgrade_hint(LINKS_LEVEL, image.feature_level);
-    Err(LinkError::Invalid(format!(
-        "links cannot be created yet: {hint}"
-    )))
-}
-
 /// Limits the duration and the number of the operations that contact a source.
 fn bounded<'a, T: Send + 'a>(
     context: &'a LinkContext,
@@ -126,7 +113,6 @@ async fn create(
     let mut link = to_record(request.link)?;
     let selection = Selection::of(&link).await?;
     let image = context.confirmed_image().await?;
-    check_level(&image)?;
 
     let (source, _) = identify_source(context, &mut link)
         .await

@@ -5,7 +5,6 @@ mod tombstones;
 
 use crate::context::{LinkContext, Mode, concurrently};
 use crate::limits::{CUTOVER_INTERVAL, READ_ONLY_TIMEOUT};
-use crate::operations::check_level;
 use crate::problems::{Problem, Problems, error, source_error, unreachable_source};
 use crate::settings::{Selection, identify_source, to_record};
 use raftline_admin::links::LinkError;
@@ -32,7 +31,6 @@ pub(crate) async fn run(
     mut request: ReverseLinkRequest,
 ) -> Result<ReverseLinkResponse, LinkError> {
     let image = context.confirmed_image().await?;
-    check_level(&image)?;
     if request.old_source_cluster != context.cluster_id() {
         return Err(LinkError::Invalid(
             "this cluster is not the source of the promoted link: give the old source's address"
@@ -112,7 +110,6 @@ pub(crate) async fn run(
 
     Box::pin(tombstones::warn_of_expired(
         &source,
-        &image,
         &locals,
         &request.topics,
         context.now_ms(),

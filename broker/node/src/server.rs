@@ -42,6 +42,7 @@ mod directory_watch;
 mod error;
 mod join;
 mod listeners;
+mod old_formats;
 mod optional_apis;
 mod preflight;
 mod readmission;
@@ -165,7 +166,6 @@ fn serve_with(
         // New directories are fsynced up to the data directory's parent, which a relative path may not name.
         config.data_dir = std::path::absolute(&config.data_dir)
             .map_err(|error| at_path("cannot resolve --data-dir", &config.data_dir, error))?;
-        preflight::refuse_old_peers(&config).await?;
         config.copies = preflight::copy_policy(&config);
         let data_dir = config.data_dir.clone();
         let served = Box::pin(open_and_run(embedding, config, asked, ready)).await;
@@ -270,6 +270,7 @@ async fn open_and_run(
 /// the same configuration.
 pub(crate) async fn prepare(config: &Config) -> Result<Security, ServeError> {
     optional_apis::check(config)?;
+    old_formats::check(config)?;
     BudgetSizes::of(config)?;
     listeners::check_exposure(config).await?;
     Ok(Security::load(
@@ -678,16 +679,13 @@ async fn persist_cluster_identity(identity: &Arc<Identity>, view: &NodeView) -> 
         let image = view.image();
         let known = identity.cluster_id();
         let level = image.feature_level;
+        let is_raised = level > identity.feature_level();
 
         if let Some((id, _)) = image.cluster
-            && (known != Some(id) || level > identity.feature_level())
+            && !identity.has_saved_cluster(id, level)
         {
             let noting = Arc::clone(identity);
-            let note = move || {
-                noting
-                    .save_cluster_id(id)
-                    .and_then(|()| noting.save_feature_level(level))
-            };
+            let note = move || noting.save_cluster(id, level);
 
             match spawn_blocking(note).await {
                 Ok(Ok(())) if known.is_none() => {
@@ -698,9 +696,10 @@ async fn persist_cluster_identity(identity: &Arc<Identity>, view: &NodeView) -> 
                         "joined the cluster"
                     );
                 }
-                Ok(Ok(())) => {
+                Ok(Ok(())) if is_raised => {
                     tracing::info!(feature_level = level, "the cluster's upgrade is finalized")
                 }
+                Ok(Ok(())) => {}
                 Ok(Err(error)) => return error,
                 Err(error) => {
                     tracing::error!(%error, "internal error: failed to save the cluster id in \

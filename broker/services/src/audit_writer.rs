@@ -16,7 +16,6 @@ use raftline_engine::threads::handle::ReplySink;
 use raftline_engine::view::NodeView;
 use raftline_proto::batch::{self, Builder, Codec};
 use raftline_shard::controller::internal_topics::AUDIT;
-use raftline_shard::limits::ACCESS_LEVEL;
 use raftline_shard::types::Durability;
 use raftline_shard::types::Precondition;
 use std::sync::Arc;
@@ -58,8 +57,7 @@ impl AuditWriter {
         self.view.current().await;
 
         while log.has_topic() && self.cluster.topic(AUDIT.name).is_none() {
-            let is_possible = self.view.image().feature_level >= ACCESS_LEVEL;
-            if !is_possible || self.cluster.create_internal_topic(&AUDIT).await.is_err() {
+            if self.cluster.create_internal_topic(&AUDIT).await.is_err() {
                 log.set_stalled(true);
                 tokio::time::sleep(AUDIT_WAIT).await;
             }

@@ -179,7 +179,7 @@ impl Cluster {
         self.check_brokers_are_up(&command)?;
         self.check_bucket(&command)?;
         if let ControllerCommand::Link(command) = &command {
-            links::check_command(command, self.view.image().feature_level)?;
+            links::check_command(command)?;
         }
 
         if let ControllerCommand::DeleteTopic { name, .. } = &command

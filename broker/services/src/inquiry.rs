@@ -30,8 +30,7 @@ pub enum Inquiry {
     Excerpts {
         places: Vec<(u64, BrowseFrom)>,
         records_max: u64,
-        /// Whether to read as a `read_committed` consumer does. Older brokers omit it.
-        #[serde(default)]
+        /// Whether to read as a `read_committed` consumer does.
         only_committed: bool,
     },
     /// Asks the broker to verify the checksums of its replica. The answer is a `ScrubState`.

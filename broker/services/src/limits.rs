@@ -502,8 +502,5 @@ pub const SHARE_SUPERVISION_PAUSE: Duration = Duration::from_millis(10);
 /// The shortest interval between two warnings about one share group.
 pub const SHARE_WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
-/// The feature level from which an imported schema keeps its GUID. Older brokers would report another one.
-pub(crate) const IMPORTED_GUIDS_LEVEL: u32 = 16;
-
 /// The copies of the bucket's records after which a response takes no further partition from the bucket.
 pub(crate) const REMOTE_COPY_BYTES_MAX: usize = 2 << 20;

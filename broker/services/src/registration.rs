@@ -5,7 +5,6 @@ use crate::limits;
 use raftline_common::log_fields::comma_separated;
 use raftline_identity::Identity;
 use raftline_proto::metadata::BrokerRecord;
-use raftline_shard::limits::{MACHINES_LEVEL, MOVES_LEVEL};
 use raftline_shard::types::ControllerCommand;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -112,8 +111,8 @@ fn is_registered(cluster: &Cluster, addresses: &Addresses) -> bool {
             record.incarnation == cluster.identity.incarnation()
                 && record.grpc_address == addresses.grpc
                 && record.kafka == addresses.kafka
-                && (record.rack == addresses.rack || image.feature_level < MOVES_LEVEL)
-                && (record.machines == addresses.machines || image.feature_level < MACHINES_LEVEL)
+                && record.rack == addresses.rack
+                && record.machines == addresses.machines
         })
 }
 

@@ -38,7 +38,6 @@ use raftline_schemas::avro::resolve_references;
 use raftline_schemas::{Language, ParsedSchema, Reference, SchemaError, Validation, protobuf};
 use raftline_shard::image::schemas::{SubjectImage, SubjectVersion, context_of, qualified};
 use raftline_shard::image::{MetadataImage, Schemas};
-use raftline_shard::limits::SCHEMAS_LEVEL;
 use raftline_shard::types::{ControllerCommand, ControllerReply, SchemaChange};
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -112,24 +111,6 @@ impl SchemaRegistry {
         deadline: Option<Monotonic>,
     ) -> Result<Arc<MetadataImage>, SchemaRefusal> {
         let deadline = self.clock.no_later_than(deadline, limits::FORWARD_TIMEOUT);
-        let mut changes = self.view.changes();
-        loop {
-            let image = self.view.image();
-            if image.feature_level >= SCHEMAS_LEVEL {
-                break;
-            }
-
-            // A broker that has just started may not know the feature level yet.
-            if !self.view.may_lack_topics(self.cluster.identity.node()) {
-                return Ok(image);
-            }
-
-            let left = deadline.since(self.clock.monotonic());
-            let news = tokio::time::timeout(left, changes.changed()).await;
-            news.map_err(|_| stale_metadata())?
-                .map_err(|_| stale_metadata())?;
-        }
-
         Ok(self
             .cluster
             .confirmed_image(Some(deadline))
@@ -549,10 +530,8 @@ mod tests {
 
         let image = |applied| {
             let applied = Index(applied);
-            let feature_level = SCHEMAS_LEVEL;
             Arc::new(MetadataImage {
                 applied,
-                feature_level,
                 ..MetadataImage::default()
             })
         };

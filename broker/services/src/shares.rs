@@ -50,9 +50,7 @@ use raftline_proto::shares::{
 };
 use raftline_shard::controller::internal_topics::SHARES;
 use raftline_shard::image::TopicImage;
-use raftline_shard::limits::SHARES_LEVEL;
 use raftline_shard::types::DisplayName;
-use raftline_shard::upgrade_hint::upgrade_hint;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use tokio::sync::Semaphore;
@@ -250,12 +248,11 @@ impl ShareGroups {
         }
     }
 
-    /// Returns `__share_group_state`, if it exists and the cluster's feature level allows its use.
+    /// Returns `__share_group_state`, if it exists.
     fn state_topic(&self) -> Option<Arc<TopicImage>> {
         self.links.view.with_image(|image| {
             let topic = image.topics.named(SHARES.name)?;
-            (image.feature_level >= SHARES_LEVEL && is_state_topic(topic))
-                .then(|| Arc::clone(topic))
+            is_state_topic(topic).then(|| Arc::clone(topic))
         })
     }
 
@@ -283,8 +280,6 @@ impl ShareGroups {
             return Ok(());
         } else if self.links.view.may_lack_topics(self.links.own) {
             return Err(unavailable());
-        } else if image.feature_level < SHARES_LEVEL {
-            return Err(unsupported(upgrade_hint(SHARES_LEVEL, image.feature_level)));
         } else if image
             .topics
             .named(SHARES.name)

@@ -122,7 +122,7 @@ impl Tiering {
         self.standing.state().settings()
     }
 
-    /// Returns the state of backups, which the metadata has only from feature level 17.
+    /// Returns the state of backups.
     pub fn backup_state(&self) -> BackupState {
         self.standing.state()
     }

@@ -43,8 +43,6 @@ use raftline_proto::time::Monotonic;
 use raftline_proto::transactions::Producer;
 use raftline_shard::controller::internal_topics::TRANSACTIONS;
 use raftline_shard::image::TopicImage;
-use raftline_shard::limits::TRANSACTIONS_LEVEL;
-use raftline_shard::upgrade_hint::upgrade_hint;
 use std::sync::Arc;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
@@ -155,13 +153,6 @@ impl TransactionCoordinators {
                 return Err(not_yet());
             }
 
-            if image.feature_level < TRANSACTIONS_LEVEL {
-                let hint = upgrade_hint(TRANSACTIONS_LEVEL, image.feature_level);
-                return Err(NoCoordinator::Unsupported(format!(
-                    "transactions are not available yet: {hint}"
-                )));
-            }
-
             if image
                 .topics
                 .named(TRANSACTIONS.name)
@@ -249,12 +240,11 @@ impl TransactionCoordinators {
         })
     }
 
-    /// Returns `__transaction_state`, if it exists and the cluster's feature level allows its use.
+    /// Returns `__transaction_state`, if it exists.
     fn topic(&self) -> Option<Arc<TopicImage>> {
         self.links.view.with_image(|image| {
             let topic = image.topics.named(TRANSACTIONS.name)?;
-            (image.feature_level >= TRANSACTIONS_LEVEL && is_state_topic(topic))
-                .then(|| Arc::clone(topic))
+            is_state_topic(topic).then(|| Arc::clone(topic))
         })
     }
 

@@ -12,7 +12,8 @@ pub use topic_changes::TopicChanges;
 pub use topics::Topics;
 
 use crate::group_ranges::GroupRanges;
-use crate::limits::{ERA_GROUPS, SETBACKS_LEVEL};
+use crate::limits::ERA_GROUPS;
+use crate::old_formats::SETBACKS_LEVEL;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::sync::Arc;
@@ -100,7 +101,7 @@ impl MetadataImage {
             || (may_lack_topics && group < self.next_group && !self.topics.has_group(group))
     }
 
-    /// Returns the current history stamp, or `None` below the feature level at which stamps may be stored.
+    /// Returns the current history stamp, or `None` while old metadata is replayed.
     #[must_use]
     pub fn stamp(&self) -> Option<HistoryStamp> {
         (self.feature_level >= SETBACKS_LEVEL).then_some(HistoryStamp(self.next_group.0))

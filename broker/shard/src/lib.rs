@@ -38,11 +38,11 @@ pub mod types;
 mod clock_skew;
 mod group;
 mod kind;
+pub mod old_formats;
 mod pacer;
 mod partition;
 mod peers;
 mod replica;
-pub mod upgrade_hint;
 
 pub use clock_skew::{ClockDoubt, distance as wall_distance};
 pub use config::ShardConfig;

@@ -107,82 +107,12 @@ pub const PREFERRED_AT_ONCE: usize = 16;
 /// or is given new preferred leaders.
 pub const PREFERRED_CHECKS_PER_WAIT: u32 = 10;
 
-/// The highest feature level that this version supports. docs/upgrades.md lists the data formats that each level
-/// adds. A format is not written to disk or sent to a peer before the cluster reaches its level.
+/// The lowest feature level at which this version runs: that of the previous release. Older data is raised to it.
+pub const FEATURE_LEVEL_MIN: u32 = 17;
+
+/// The highest feature level that this version supports. A format that is newer than [`FEATURE_LEVEL_MIN`] is not
+/// written to disk or sent to a peer before the cluster reaches its level.
 pub const FEATURE_LEVEL_MAX: u32 = 18;
-
-/// The feature level that adds snapshots to the metadata log, and trims the log below them.
-pub const SNAPSHOT_LEVEL: u32 = 3;
-
-/// The feature level from which every broker offers the `Forwarding` service.
-pub const FORWARDING_LEVEL: u32 = 4;
-
-/// The feature level that adds schemas to the metadata.
-pub const SCHEMAS_LEVEL: u32 = 5;
-
-/// The feature level that adds partition reassignment.
-pub const MOVES_LEVEL: u32 = 6;
-
-/// The feature level that adds unsafe recovery. A broker that supports it also accepts non-Raft messages between
-/// replicas, and honours leader leases.
-pub const RECOVERY_LEVEL: u32 = 7;
-
-/// The feature level from which the controller balances preferred leaders, except those that an operator chose.
-pub const BALANCING_LEVEL: u32 = 8;
-
-/// The feature level from which a reassignment continues even if one of its new replicas is lost or must be rebuilt.
-pub const ADDING_REPLICAS_LEVEL: u32 = 8;
-
-/// The feature level from which an entry counts as durable once it is fsynced in the shard's write-ahead journal,
-/// before its segment is fsynced.
-pub const JOURNAL_LEVEL: u32 = 9;
-
-/// The feature level that adds users, ACLs (with address ranges) and quotas to the metadata, and lets brokers forward
-/// audit events.
-pub const ACCESS_LEVEL: u32 = 10;
-
-/// The feature level that adds tables. An older broker would let clients produce to a table's topic.
-pub const TABLES_LEVEL: u32 = 11;
-
-/// The feature level that adds transactions: markers, their state in producer snapshots, `__transaction_state`, and
-/// pending offsets in `__consumer_offsets`.
-pub const TRANSACTIONS_LEVEL: u32 = 12;
-
-/// The feature level from which segments are written lazily, so that even a killed process needs its journal, and from
-/// which busy leaders delay announcing commits.
-pub const LAZY_WRITES_LEVEL: u32 = 13;
-
-/// The feature level that adds Redis tables and their regions.
-pub const REDIS_LEVEL: u32 = 14;
-
-/// The feature level that adds share groups: `__share_group_state`, group configs and dead-letter topics.
-pub const SHARES_LEVEL: u32 = 15;
-
-/// The feature level from which the metadata records each restore and unsafe recovery, and from which state machines
-/// store which of them they have handled.
-pub const SETBACKS_LEVEL: u32 = 16;
-
-/// The feature level at which every leader accepts the transactional appends of a redrive in the console.
-pub const CONSOLE_REDRIVE_LEVEL: u32 = 16;
-
-/// The feature level that adds applications' state machines. An older broker cannot read their names in a registration,
-/// and would let clients produce to their topics.
-pub const MACHINES_LEVEL: u32 = 16;
-
-/// The feature level from which logs have manifests, for tiered storage and backups.
-pub const TIERING_LEVEL: u32 = 16;
-
-/// The feature level from which users can be bound to tables.
-pub const TABLE_BINDINGS_LEVEL: u32 = 16;
-
-/// The feature level from which the cluster can have links and read-only topics.
-pub const LINKS_LEVEL: u32 = 16;
-
-/// The feature level from which topic configs can have cluster-wide defaults.
-pub const TOPIC_DEFAULTS_LEVEL: u32 = 16;
-
-/// The feature level from which a topic stores a broker's `--default-*` options apart from its own configs.
-pub const FALLBACKS_LEVEL: u32 = 17;
 
 /// The feature level from which the metadata has the brokers' `--default-*` options, which apply to existing topics.
 pub const TOPIC_OPTIONS_LEVEL: u32 = 18;
@@ -202,9 +132,6 @@ pub const DELETION_BACKUP_LEVEL: u32 = 18;
 /// The most partitions that start to gain replicas in one turn of the controller.
 pub const REPLICA_ADDITIONS_AT_ONCE: usize = 64;
 
-/// The feature level from which the metadata has the identity of the bucket and the settings of backups.
-pub const BACKUP_STATE_LEVEL: u32 = 17;
-
 /// The feature level from which backups include every topic by default. An upgrade thus starts no large upload before
 /// it is finalized.
 pub const BACKUP_ALL_TOPICS_LEVEL: u32 = 18;
@@ -212,23 +139,11 @@ pub const BACKUP_ALL_TOPICS_LEVEL: u32 = 18;
 /// The feature level from which the metadata has the last id of a backup or a clean-up.
 pub const BACKUP_IDS_LEVEL: u32 = 18;
 
-/// The feature level from which a manifest's rows say from when their records age.
-pub const ROW_TIMES_LEVEL: u32 = 17;
-
-/// The feature level from which a topic that `link reverse` adopts stores the time of its last sync.
-pub const ADOPTION_TIMES_LEVEL: u32 = 17;
-
-/// The feature level from which every broker understands a user's groups, in forwarded requests and stored authors.
-pub const USER_GROUPS_LEVEL: u32 = 17;
-
 /// The most groups of one login. Microsoft Entra lists up to 200.
 pub const USER_GROUPS_MAX: usize = 256;
 
 /// The most bytes in the names of one login's groups together.
 pub const USER_GROUP_NAMES_BYTES_MAX: usize = 16 << 10;
-
-/// The feature level from which the metadata holds the balancer's state and marks its moves.
-pub const BALANCER_LEVEL: u32 = 16;
 
 /// The valid times between load reports.
 pub const BALANCER_REPORT_INTERVAL: RangeInclusive<Duration> =
@@ -253,9 +168,6 @@ pub const BALANCER_COPIES: RangeInclusive<u32> = 1..=64;
 
 /// The longest value of a cluster-wide default. Every topic that inherits it holds a copy.
 pub const TOPIC_DEFAULT_BYTES_MAX: usize = 64;
-
-/// The feature level from which Redis tables have scripts, streams, numbered databases, blocking commands and pub/sub.
-pub const REDIS_EXTENSIONS_LEVEL: u32 = 16;
 
 /// The most stopped state machines that one heartbeat lists. Further replicas are treated as able to lead.
 pub const STOPPED_MACHINES_MAX: usize = 4096;

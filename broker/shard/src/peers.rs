@@ -40,13 +40,6 @@ impl Peers {
         self.alive.contains(&node) && !self.conditions.get(&node).is_some_and(is_stuck)
     }
 
-    /// Returns whether the broker has reported that it supports a feature level.
-    pub fn supports_level(&self, node: NodeId, level: u32) -> bool {
-        self.conditions
-            .get(&node)
-            .is_some_and(|condition| condition.feature_level_max >= level)
-    }
-
     /// Returns whether the broker has reported that its state machine for `group` serves no requests.
     pub fn is_machine_stopped(&self, node: NodeId, group: GroupId) -> bool {
         self.conditions

@@ -7,7 +7,6 @@ use crate::group::context::Context;
 use crate::group::outputs::{KindNotice, Received};
 use crate::group::{Group, ReplayError, Turn};
 use crate::kind::GroupKind;
-use crate::limits::MOVES_LEVEL;
 use crate::partition::Partition;
 use crate::peers::Peers;
 use crate::types::{
@@ -207,7 +206,7 @@ impl Replica {
 
     /// Finishes a batch of events: advances reassignments, reads and the copying of segment files, and sends the
     /// accumulated messages.
-    pub fn end_turn<P>(&mut self, feature_level: u32, turn: &mut Turn<'_, P>) {
+    pub fn end_turn<P>(&mut self, turn: &mut Turn<'_, P>) {
         self.group.follow_recovery(turn);
         if let GroupKind::Partition(partition) = &self.kind {
             let place = (partition.topic, partition.index);
@@ -247,8 +246,7 @@ impl Replica {
         self.group.answer_reads(turn);
         self.with_kind(turn, GroupKind::end_turn);
 
-        if feature_level >= MOVES_LEVEL
-            && let Some(assignment_epoch) = self.group.take_corruption_report()
+        if let Some(assignment_epoch) = self.group.take_corruption_report()
             && let Some((id, index)) = self.kind.partition()
         {
             let report = RebuildStep {

@@ -22,9 +22,7 @@ pub mod tables;
 pub mod tiers;
 
 use crate::image::TopicImage;
-use crate::limits::{FALLBACKS_LEVEL, LINKS_LEVEL, SCHEMAS_LEVEL, SHARES_LEVEL, TIERING_LEVEL};
 use crate::types::{ConfigFault, ControllerError, Durability, LogConfig};
-use crate::upgrade_hint::upgrade_hint;
 use alloc::borrow::ToOwned;
 use alloc::collections::BTreeMap;
 use alloc::format;
@@ -254,39 +252,6 @@ pub fn check_config(name: &str, value: &str) -> Result<(), ControllerError> {
         None => unknown(),
     };
     Err(invalid(name, value, fault))
-}
-
-/// Checks that the feature level allows a config. Older brokers would silently ignore a config that they do not know.
-///
-/// # Errors
-/// [`ControllerError::InvalidConfig`].
-pub fn check_config_level(
-    name: &str,
-    value: &str,
-    feature_level: u32,
-) -> Result<(), ControllerError> {
-    let of_schemas = [
-        CONFLUENT_KEY_SCHEMA_VALIDATION,
-        CONFLUENT_KEY_SUBJECT_NAME_STRATEGY,
-        CONFLUENT_VALUE_SCHEMA_VALIDATION,
-        CONFLUENT_VALUE_SUBJECT_NAME_STRATEGY,
-    ];
-    let needed = match name {
-        _ if name == table::DEAD_LETTERS_ENABLE.name => SHARES_LEVEL,
-        links::READ_ONLY if value.trim().eq_ignore_ascii_case("true") => LINKS_LEVEL,
-        _ if defaults::fallback_of(name).is_some() => FALLBACKS_LEVEL,
-        _ if tiers::needs_level(name, value) => TIERING_LEVEL,
-        _ if notifications::needs_level(name, value) => notifications::NOTIFICATIONS_LEVEL,
-        _ if of_schemas.iter().any(|key| key.name == name) => SCHEMAS_LEVEL,
-        _ => 0,
-    };
-
-    let checked = if feature_level < needed {
-        Err(upgrade_hint(needed, feature_level))
-    } else {
-        capped::check_level(name, value, feature_level)
-    };
-    checked.map_err(|why| invalid(name, value, ConfigFault::Value(why)))
 }
 
 /// Checks that a topic config with this name exists.

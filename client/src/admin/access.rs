@@ -176,7 +176,7 @@ impl Admin {
             })
             .await?;
 
-        // An older broker has ignored the groups, so its verdict could be wrong.
+        // The broker has ignored the groups, so its verdict could be wrong.
         if !groups.is_empty() && !reads_groups {
             let refusal = Refusal {
                 code: ErrorCode::InvalidRequest,

@@ -66,12 +66,7 @@ impl Admin {
             let mut attempts = attempts.lock();
             attempts.undecided -= usize::from(is_decided);
             attempts.next_offset = error.and_then(|error| error.next_offset);
-            answer.map_err(|status| match status.code() == tonic::Code::Unimplemented {
-                true => tonic::Status::unimplemented(
-                    "the broker does not support conditional appends. Upgrade the broker",
-                ),
-                false => status,
-            })
+            answer
         })
         .await
     }

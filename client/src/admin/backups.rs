@@ -66,10 +66,6 @@ fn classify(status: Status) -> Result<BackupCallError, Status> {
         Code::NotFound => BackupCallError::NotFound(message),
         Code::AlreadyExists => BackupCallError::Exists(message),
         Code::FailedPrecondition => BackupCallError::Bucket(message),
-        // A broker that lacks the whole service sends no message.
-        Code::Unimplemented if message.is_empty() => BackupCallError::Disabled(
-            "the broker does not support backups. Upgrade all brokers".to_owned(),
-        ),
         Code::Unimplemented => BackupCallError::Disabled(message),
         _ => return Err(status),
     };

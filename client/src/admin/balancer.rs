@@ -51,10 +51,6 @@ fn classify(status: Status) -> Result<BalancerCallError, Status> {
 
     match status.code() {
         Code::NotFound => Ok(BalancerCallError::NotFound(message)),
-        // A broker that lacks the whole service sends no message.
-        Code::Unimplemented if message.is_empty() => Ok(BalancerCallError::Disabled(
-            "the broker has no balancer. Upgrade all brokers".to_owned(),
-        )),
         Code::Unimplemented | Code::FailedPrecondition => Ok(BalancerCallError::Disabled(message)),
         _ => Err(status),
     }

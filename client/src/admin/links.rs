@@ -60,12 +60,6 @@ fn classify(status: Status) -> Result<LinkCallError, Status> {
         Code::NotFound => LinkCallError::NotFound(message),
         Code::AlreadyExists => LinkCallError::Exists(message),
         Code::FailedPrecondition => LinkCallError::Source(message),
-        // A broker that lacks the whole service sends no message.
-        Code::Unimplemented if message.is_empty() => {
-            return Err(Status::unimplemented(
-                "the broker does not support cluster links. Upgrade all brokers",
-            ));
-        }
         _ => return Err(status),
     };
 

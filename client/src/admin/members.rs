@@ -138,7 +138,7 @@ impl Admin {
     /// Takes a metadata snapshot now. Brokers keep the last two snapshots and delete the log before them.
     ///
     /// # Errors
-    /// There is no controller, or the cluster's feature level is too low.
+    /// There is no controller.
     pub async fn snapshot_metadata(&self) -> Result<(), AdminError> {
         self.request(
             "take a snapshot of the metadata",

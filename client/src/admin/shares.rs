@@ -247,7 +247,6 @@ impl Admin {
                 queue_stub(session)
                     .share_group_heartbeat(request.clone())
                     .await
-                    .map_err(explain_unimplemented)
             },
         )
         .await
@@ -261,7 +260,7 @@ impl Admin {
         question: &str,
         call: impl Fn(QueuesClient<Session>) -> F + Sync,
     ) -> Result<R, AdminError> {
-        let call = |session| call(queue_stub(session)).map_err(explain_unimplemented);
+        let call = |session| call(queue_stub(session));
         self.request_on_session(
             self.cluster.config.request_timeout,
             question,
@@ -276,15 +275,6 @@ pub(crate) fn queue_stub(session: Session) -> QueuesClient<Session> {
     QueuesClient::new(session)
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(MESSAGE_BYTES_MAX)
-}
-
-fn explain_unimplemented(status: tonic::Status) -> tonic::Status {
-    match status.code() == tonic::Code::Unimplemented {
-        true => tonic::Status::unimplemented(
-            "the broker does not support share groups. Upgrade all brokers",
-        ),
-        false => status,
-    }
 }
 
 macro_rules! replies {

@@ -22,7 +22,7 @@ impl Admin {
     /// Makes the listener for `kind` serve `table` to `user`, on every broker. This grants no permission.
     ///
     /// # Errors
-    /// The client lacks permission to alter the cluster, there is no such table, or the feature level is below 16.
+    /// The client lacks permission to alter the cluster, or there is no such table.
     pub async fn bind_table(
         &self,
         user: &str,
@@ -35,7 +35,7 @@ impl Admin {
     /// Returns a user to the shared table of the listener for `kind`. Succeeds if the user has no binding.
     ///
     /// # Errors
-    /// The client lacks permission to alter the cluster, or the feature level is below 16.
+    /// The client lacks permission to alter the cluster.
     pub async fn unbind_table(&self, user: &str, kind: TableKind) -> Result<(), AdminError> {
         self.change_binding(user, kind, None).await
     }

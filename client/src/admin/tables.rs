@@ -72,7 +72,7 @@ impl Admin {
     /// Creates an empty table. [`Admin::delete_topic`] deletes it.
     ///
     /// # Errors
-    /// As [`Admin::create_topic`]. The request also fails if the cluster's feature level is too low for tables.
+    /// As [`Admin::create_topic`].
     pub async fn create_table(&self, table: &NewTable) -> Result<(), AdminError> {
         let mut topic = NewTopic::new(&table.name)
             .replication(table.replication)

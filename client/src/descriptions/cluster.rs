@@ -80,10 +80,9 @@ exchanged! {
         /// True if an operator chose the preferred leader, so the controller does not change it.
         pinned: bool,
         /// The replicas that the partition will have once any reassignment is complete, including lost replicas that
-        /// are being copied again. Brokers of older versions leave this empty.
+        /// are being copied again.
         destination: Vec<u32>,
-        /// The brokers that lost their replica of this partition, and will get a new copy when they return. Brokers of
-        /// older versions leave this empty.
+        /// The brokers that lost their replica of this partition, and will get a new copy when they return.
         awaited: Vec<u32>,
     }
 

@@ -41,14 +41,14 @@ exchanged! {
         /// True if, within the last minute, the broker had to delay opening a log file because no file descriptor was
         /// available.
         descriptors_short: bool,
-        /// The cluster's feature level, as known to this broker. Brokers that support only level 1 do not report it.
+        /// The cluster's feature level, as known to this broker.
         feature_level: u32,
-        /// The highest feature level that this broker supports. Brokers that support only level 1 do not report it.
+        /// The highest feature level that this broker supports.
         feature_level_max: u32,
         dropped: Option<Dropped>,
-        /// The results of the broker's health checks. Brokers of older versions do not report them.
+        /// The results of the broker's health checks.
         health: Option<NodeHealth>,
-        /// The broker's resource usage since it started. Brokers of older versions do not report it.
+        /// The broker's resource usage since it started.
         spent: Option<Spent>,
     }
 
@@ -195,11 +195,11 @@ exchanged! {
         leaderless_ms: Option<u64>,
         /// The last leader that this replica has seen since its broker started.
         last_leader_node: Option<u32>,
-        /// The offset below which every transaction has ended. Older brokers do not report it.
+        /// The offset below which every transaction has ended. Replicas that are not running do not report it.
         last_stable_offset: Option<u64>,
         /// The open transaction that determines the last stable offset, if there is one.
         oldest_transaction: Option<super::OpenTransaction>,
-        /// The size of the replica's log. Older brokers, and replicas that are not running, do not report it.
+        /// The size of the replica's log. Replicas that are not running do not report it.
         log_bytes: Option<u64>,
         /// Why the replica's coordinator or table cannot load its log. Empty if it can, or if the partition has neither.
         load_failure: String,

@@ -69,7 +69,7 @@ impl RedisTable {
 
     /// Returns a handle whose commands run in a numbered database, from 0 to 15. The default is 0.
     ///
-    /// Other databases need an unsharded table and feature level 16.
+    /// Other databases need an unsharded table.
     #[must_use]
     pub fn database(&self, database: u8) -> Self {
         Self {

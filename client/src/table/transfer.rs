@@ -19,7 +19,7 @@ pub struct TableExport {
 }
 
 impl Table {
-    /// Starts to export all keys and leases as they are at one revision. Needs feature level 16.
+    /// Starts to export all keys and leases as they are at one revision.
     pub async fn export(&self) -> Result<TableExport, TableError> {
         let call = |session, mut request: Request<SnapshotRequest>| async move {
             // The request timeout applies to each part, not to the whole stream.

@@ -3,9 +3,9 @@
 
 mod admin;
 mod conditional;
+mod config_syntax;
 mod consumer;
 mod mock;
 mod paused;
 mod producer;
-mod released_examples;
 mod suspended;

@@ -1,7 +1,7 @@
 //! Model-checks the real Raft engine: stateright tries every order of events for three replicas, up to a depth.
 //!
 //! Without arguments, every scenario runs. `NAME` runs one scenario, and `NAME DEPTH` overrides its depth. The exit
-//! status is 1 if a property is violated, or if a scenario misses a situation that it must reach. docs/testing.md has
+//! status is 1 if a property is violated, or if a scenario misses a situation that it must reach. docs/internals/testing.md has
 //! the figures and lists the limits of the model.
 //!
 //! Reading order: `scenarios` (initial states and bounds), `model` (the group and its network), `safety` (the

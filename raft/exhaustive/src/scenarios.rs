@@ -1,4 +1,4 @@
-//! The initial state, bounds and required situations of each search. docs/testing.md lists them in a table.
+//! The initial state, bounds and required situations of each search. docs/internals/testing.md lists them in a table.
 
 use crate::node::NODES;
 use crate::node::Step::{ChangeVoters, Crash, Propose, SuspectLeader, Timeout};

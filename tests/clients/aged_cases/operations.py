@@ -11,8 +11,6 @@ from .sites import TABLES, AgedSite, check_contents
 from .writers import writing
 
 PAST_BATCHES = 100_000_000
-# afb9fc2e handles every removed entry at a start.
-PAST_BATCHES_OF_RELEASE = 100_000
 TABLE_KEYS = 10_000
 RECEIVED_RATIO_MAX = 10
 # One header for each removed entry would take 9.6 GB.
@@ -21,7 +19,7 @@ STORED_BYTES_MAX = 64 << 20
 
 @contextlib.contextmanager
 def upgraded_site() -> Iterator[AgedSite]:
-    """Yields a cluster that afb9fc2e has filled, and whose brokers were all upgraded at once."""
+    """Yields a cluster that the previous release has filled, and whose brokers were all upgraded at once."""
     with AgedSite(is_released=True) as site:
         site.fill(TABLE_KEYS)
         site.stop_and_age(PAST_BATCHES)
@@ -36,18 +34,18 @@ def upgraded_site() -> Iterator[AgedSite]:
 def rolling_upgrade() -> None:
     with AgedSite(is_released=True) as site:
         site.fill(TABLE_KEYS)
-        site.stop_and_age(PAST_BATCHES_OF_RELEASE)
+        site.stop_and_age(PAST_BATCHES)
 
         # This shows that the generated logs have the release's format.
         site.start_all()
         site.wait_until_loaded()
-        check_contents(site, PAST_BATCHES_OF_RELEASE, TABLE_KEYS)
+        check_contents(site, PAST_BATCHES, TABLE_KEYS)
 
         with writing(site) as writers:
             site.roll()
             site.ok("cluster upgrade finalize")
 
-        check_contents(site, PAST_BATCHES_OF_RELEASE, TABLE_KEYS)
+        check_contents(site, PAST_BATCHES, TABLE_KEYS)
         for table, writer in writers.items():
             stored = site.ok(f"table scan {table} --prefix live: --keys-only").split()
             same(writer.acknowledged.keys() - stored, set())
@@ -88,21 +86,6 @@ def returning_replica() -> None:
         site.ok(f"partition move settings/0 --replicas 3,1,2 --timeout {TIMEOUT}")
         site.stop(1)
         check_contents(site, PAST_BATCHES, TABLE_KEYS)
-
-
-def returning_replica_of_release() -> None:
-    """afb9fc2e accepts no files for a log that has entries, so the leader must send the entries."""
-    with AgedSite(is_released=True) as site:
-        site.fill(table_keys=1)
-        site.stop_and_age(PAST_BATCHES_OF_RELEASE, absent_broker=3)
-
-        site.released_brokers = {3}
-        site.start_all()
-        site.wait_until_loaded()
-
-        site.ok(f"partition move settings/0 --replicas 3,1,2 --timeout {TIMEOUT}")
-        site.stop(1)
-        check_contents(site, PAST_BATCHES_OF_RELEASE, table_keys=1)
 
 
 def restore_from_bucket() -> None:

@@ -10,14 +10,14 @@ from link_cases.sites import BROKER, TIMEOUT, Site, same
 
 from . import logs
 
-RELEASE = TARGET.resolve() / "releases/afb9fc2e/debug/raftline"
+RELEASE = TARGET.resolve() / "releases/e586279a/debug/raftline"
 COMPACTED_TOPICS = ("__consumer_offsets", "settings")
 TABLES = ("etcd", "redis")
 LOADING_SECONDS_MAX = 600
 
 
 class AgedSite(BalancedSite):
-    """Three brokers with a bucket. They run this checkout's broker, or afb9fc2e's until they are upgraded."""
+    """Three brokers with a bucket. They run this checkout's broker, or the previous release's until they are upgraded."""
 
     def __init__(self, is_released: bool = False) -> None:
         super().__init__(3)

@@ -1,15 +1,10 @@
-"""The balancer while brokers join, leave, fail, fill up and are upgraded."""
+"""The balancer while brokers join, leave, fail and fill up."""
 
-from link_cases.releases import MixedSite
 from link_cases.sites import eventually, same
 from measuring import MIB, judge
 
 from .sites import BalancedSite, SmallDiskSite
 from .traffic import busiest_over_mean, check_records, create_filled, repeating
-
-
-class UpgradedSite(BalancedSite, MixedSite):
-    """A cluster that starts on the last release without a balancer."""
 
 
 def joined_and_drained() -> None:
@@ -113,36 +108,3 @@ def new_topic_avoids_full_disk() -> None:
 
         site.ok("topic create everywhere -r 4")
         same(site.replica_count(2, "everywhere"), 1)
-
-
-def upgraded_cluster() -> None:
-    with UpgradedSite(4) as site:
-        writer = create_filled(site, "orders", 8, 2)
-        site.refuses("cluster rebalance", "upgrade")
-
-        # The controller is old in the first round. In the second it is new, and only broker 4 is old.
-        controller = site.controller()
-        for upgraded in ({1, 2, 3} - {controller}, {controller}):
-            for broker in upgraded:
-                site.upgrade(broker)
-
-            site.ok("cluster drain 4")
-            same(site.replica_count(4), 0)
-            site.ok("cluster add 4")
-            assert site.replica_count(4, "orders") >= 5, site.placement()
-            site.refuses("cluster balancer on", "upgrade")
-
-        site.upgrade(4)
-        site.wait_for_pause("upgrade")
-        site.ok("cluster upgrade finalize")
-        site.wait_for_pause(None)
-        same(site.balancer()["settings"]["automatic"], False)
-
-        joined = site.join()
-        site.ok("cluster balancer --report-interval 200ms")
-        site.wait_until_settled(3)
-        same(site.replica_count(joined), 0)
-
-        site.ok("cluster balancer on")
-        eventually(lambda: site.replica_count(joined, "orders") >= 4)
-        check_records(site, writer)

@@ -1,8 +1,7 @@
-"""Changes of a tiered partition's leader, replicas and release."""
+"""Changes of a tiered partition's leader and replicas."""
 
 import signal
 
-from link_cases.releases import MixedSite
 from link_cases.sites import eventually, same
 from object_stores import MinIO
 
@@ -116,25 +115,3 @@ def recreated_topic() -> None:
         for broker in site.processes:
             site.lead_from(broker)
             site.check(range(COUNT, 2 * COUNT))
-
-
-def old_release() -> None:
-    with MinIO() as store, MixedSite(3) as site:
-        site.create(TOPIC, segment_bytes=4096)
-        site.produce(TOPIC, "a")
-        enabling = f"topic alter {TOPIC} -c remote.storage.enable=true"
-        site.refuses(enabling, "remote.storage.enable")
-        site.refuses("bucket status", "upgrade")
-
-        site.flags |= store.flags()
-        for broker in (1, 2, 3):
-            site.upgrade(broker)
-            site.refuses(enabling, "remote.storage.enable")
-            site.refuses("backup create", "upgrade")
-        site.refuses(enabling, "upgrade")
-        same(store.objects(), [])
-
-        site.ok("cluster upgrade finalize")
-        site.ok(f"{enabling} -c local.retention.ms=1")
-        eventually(lambda: site.json(f"bucket status --topic {TOPIC}")[0]["partitions"][0]["local_start_offset"], 1)
-        same(site.records(TOPIC), ["0:a"])

@@ -17,17 +17,6 @@ pub(super) async fn check_forwarding(broker: Channel, controller: NodeId) -> any
     check_backups(BackupsClient::new(broker)).await
 }
 
-/// Checks that a cluster with a release from before the balancer rejects its calls as unavailable features.
-pub(super) async fn check_refusal(broker: Channel) -> anyhow::Result<()> {
-    let outcome = BalancerClient::new(broker).start(StartRequest {}).await;
-
-    ensure!(
-        matches!(&outcome, Err(status) if status.code() == Code::Unimplemented),
-        "a rebalance was answered with {outcome:?}"
-    );
-    Ok(())
-}
-
 async fn check_balancer(
     mut balancer: BalancerClient<Channel>,
     controller: NodeId,

@@ -1,9 +1,6 @@
 //! Management calls, and operations that query other brokers' replicas, in a cluster of two versions.
-//!
-//! An older broker may not know such a query. The operation must then continue without its answer.
 
 use std::path::Path;
-use std::process::Command;
 
 use anyhow::{Context, ensure};
 use raftline_client::descriptions::PartitionInfo;
@@ -67,11 +64,7 @@ pub(super) async fn run(after: &Path, before: &Path) -> anyhow::Result<()> {
         }
 
         let channel = mixed.connect(follower).await?;
-        if mixed.has_bucket {
-            admin_calls::check_forwarding(channel, controller).await?;
-        } else {
-            admin_calls::check_refusal(channel).await?;
-        }
+        admin_calls::check_forwarding(channel, controller).await?;
         println!("broker {follower} answered management calls for controller {controller}");
 
         ensure!(
@@ -88,8 +81,6 @@ struct MixedCluster<'a> {
     client: Client,
     after: &'a Path,
     before: &'a Path,
-    /// Whether the older version has backups, and so the balancer too.
-    has_bucket: bool,
     _directory: TempDir,
 }
 
@@ -97,16 +88,13 @@ impl<'a> MixedCluster<'a> {
     /// Starts a cluster of the older version, and upgrades one broker.
     async fn start(after: &'a Path, before: &'a Path) -> anyhow::Result<Self> {
         let program = before.to_str().context("the path is not UTF-8")?;
-        let help = Command::new(before).args(["broker", "--help"]).output()?;
-        let has_bucket = String::from_utf8_lossy(&help.stdout).contains("--bucket");
 
         let directory = TempDir::with_prefix("raftline-mixed-")?;
         let bucket = directory.path().join("bucket");
         std::fs::create_dir(&bucket)?;
         let option = format!("--bucket={}", bucket.display());
-        let options: &[&str] = if has_bucket { &[&option] } else { &[] };
 
-        let mut cluster = Cluster::prepare(program, "mixed", 3, directory.path(), options);
+        let mut cluster = Cluster::prepare(program, "mixed", 3, directory.path(), &[&option]);
         cluster.start_all();
         let client = cluster.client().await;
         cluster.wait_until_ready(&client, &[]).await;
@@ -120,7 +108,6 @@ impl<'a> MixedCluster<'a> {
             client,
             after,
             before,
-            has_bucket,
             _directory: directory,
         };
         mixed.run_cli(&["cluster", "health", "--wait"], "")?;

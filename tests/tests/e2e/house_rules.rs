@@ -116,11 +116,11 @@ const MODULE_LAYERS: [ModuleLayers; 4] = [
             "heartbeat",
             "image",
             "limits",
+            "old_formats",
             "pacer",
             "peers",
             "topic_configs",
             "types",
-            "upgrade_hint",
         ],
     },
     ModuleLayers {

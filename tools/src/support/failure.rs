@@ -14,7 +14,7 @@ use std::error::Error;
 use std::process::ExitCode;
 use std::{fmt, io, iter};
 
-/// The reason why a command failed. Scripts rely on the serialized names, which `docs/cli.md` explains.
+/// The reason why a command failed. Scripts rely on the serialized names, which `docs/exit-codes.md` explains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Code {

@@ -9,7 +9,6 @@ use raftline_client::descriptions::{ConfigEntry, SchemaText, SubjectSettings};
 use raftline_client::{Admin, ErrorCode, NodeId, SchemaName};
 use raftline_proto::access::{Acl, QuotaEntity, QuotaKind, QuotaRate};
 use raftline_proto::ordering::CollectOrdered;
-use raftline_shard::limits::FEATURE_LEVEL_MAX;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 /// The cluster's side of a comparison with the files.
@@ -17,7 +16,6 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 pub(super) struct ClusterState {
     /// The number of brokers that accept new replicas.
     pub(super) brokers: u32,
-    pub(super) feature_level: u32,
     pub(super) topics: HashMap<String, TopicState>,
     /// Each group's own configs.
     pub(super) groups: HashMap<String, BTreeMap<String, String>>,
@@ -59,16 +57,8 @@ impl ClusterState {
         let uncordoned = metadata.brokers.iter().filter(|broker| !broker.cordoned);
         let mut state = Self {
             brokers: u32::try_from(uncordoned.count())?,
-            feature_level: FEATURE_LEVEL_MAX,
             ..Self::default()
         };
-
-        // A user who may not describe the cluster can still manage topics. Only the broker then checks the level.
-        if !(desired.topics.is_empty() && desired.groups.is_empty())
-            && let Ok(status) = admin.node_status(NodeId(metadata.answering_node)).await
-        {
-            state.feature_level = status.feature_level;
-        }
 
         let topics = read_all(
             desired

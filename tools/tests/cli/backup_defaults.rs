@@ -111,7 +111,6 @@ fn an_upgraded_cluster_uploads_its_topics_once_finalize_has_announced_it() {
         topics.iter().any(|topic| topic["name"] == "orders")
     };
 
-    assert!(broker.line("cluster upgrade finalize --to 17")["first_upload"].is_null());
     assert!(!is_included());
 
     eventually_contains("uploads about", || {
@@ -130,7 +129,6 @@ fn a_stored_choice_and_an_option_outlast_finalize() {
     ] {
         let bucket = Bucket::new();
         let broker = start_on("35f1a8a0", &[&bucket.flags()[..], flags].concat());
-        broker.line("cluster upgrade finalize --to 17");
         broker.line(line);
 
         assert!(broker.line("cluster upgrade finalize")["first_upload"].is_null());

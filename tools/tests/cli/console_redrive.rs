@@ -2,7 +2,6 @@
 
 use crate::common::three::ThreeBrokers;
 use crate::common::{Broker, console_request, eventually_contains};
-use crate::released_data::start_on;
 use raftline_wait::eventually;
 use serde_json::{Value, json};
 use std::path::PathBuf;
@@ -302,17 +301,12 @@ fn a_restore_keeps_the_progress_of_its_backup() {
 }
 
 #[test]
-fn only_the_cli_redrives_until_the_upgrade_is_finalized() {
-    let broker = start_on("35f1a8a0", &[]);
+fn the_console_knows_the_letters_that_the_cli_redrove() {
+    let broker = Broker::start();
     let page = two_letters(&broker);
-    page.assert_redrive(0, 422);
-    assert!(!run(&broker, "topic list").contains("raftline-redrives"));
 
     run(&broker, "dlq redrive dlq.t --letter 0@1");
-    run(&broker, "cluster upgrade finalize");
-    eventually("the new feature level", || {
-        page.redrive(1)["duplicates"] == 1
-    });
+    assert_eq!(page.redrive(1)["duplicates"], 1);
 
     page.assert_redrive(0, 200);
     assert_records(&broker, "a\nb\nb\na\n");

@@ -40,7 +40,6 @@ mod range_store;
 mod record_times;
 mod recovery_procedures;
 mod released_data;
-mod released_examples;
 mod replacement;
 mod restarts;
 mod salvage;

@@ -12,7 +12,6 @@ mod clock_steps;
 mod commands;
 mod etcd_listener;
 mod failover;
-mod feature_level;
 mod keys;
 mod large;
 mod lock_command;

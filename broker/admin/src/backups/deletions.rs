@@ -10,7 +10,7 @@ use raftline_services::cluster::{DeletionHook, Reason, Refused};
 use raftline_services::inquiry::backups::{BackupInquiry, Packed, Purpose, StepAnswer};
 use raftline_shard::controller::internal_topics::is_internal;
 use raftline_shard::image::TopicImage;
-use raftline_shard::limits::{DELETION_BACKUP_LEVEL, TIERING_LEVEL};
+use raftline_shard::limits::DELETION_BACKUP_LEVEL;
 use raftline_shard::topic_configs::tiers::{TopicUploads, UploadMode, topic_uploads};
 use raftline_tiering::backup::cut::{Answer, Step};
 use raftline_tiering::backup::{PartitionBackup, catalog};
@@ -44,7 +44,7 @@ impl Backups {
         // A cluster keeps its bucket while its brokers run without the option by mistake.
         let state = self.tiering.backup_state();
         let has_bucket = state.bucket.is_some() || !state.options.is_empty();
-        if !has_bucket || self.view.image().feature_level < TIERING_LEVEL || is_internal(name) {
+        if !has_bucket || is_internal(name) {
             return Ok(());
         }
 

@@ -74,10 +74,6 @@ impl Backups {
                 let response = self.own_controller()?.poll_backup(&ticket, purpose).await?;
                 success(Packed::of_message(&response))
             }
-            BackupInquiry::Clean { ticket } => {
-                let response = self.own_controller()?.poll_cleanup(&ticket).await?;
-                success(Packed::of_message(&response))
-            }
             BackupInquiry::Adopt {
                 ticket,
                 accept_loss,

@@ -6,9 +6,7 @@ use super::survey::Survey;
 use crate::OperationError;
 use raftline_proto::backup_api as api;
 use raftline_proto::backups::{BackupState, StoredSettings};
-use raftline_shard::limits::BACKUP_STATE_LEVEL;
 use raftline_shard::types::ControllerCommand;
-use raftline_shard::upgrade_hint::upgrade_hint;
 use raftline_tiering::backup::cut::Interruption;
 use std::sync::Arc;
 use std::time::Duration;
@@ -42,13 +40,6 @@ impl Backups {
         survey: &Survey,
         request: &api::ConfigureBackupsRequest,
     ) -> Result<api::BackupSettings, OperationError> {
-        let level = self.view.image().feature_level;
-        if level < BACKUP_STATE_LEVEL {
-            let hint = upgrade_hint(BACKUP_STATE_LEVEL, level);
-            return Err(OperationError::Disabled(format!(
-                "backup settings cannot be stored yet: {hint}"
-            )));
-        }
         if request.interval_ms.max(request.retention_ms) > Some(SETTING_MS_MAX) {
             return Err(OperationError::Invalid(
                 "the interval and the retention must not exceed 100 years".to_owned(),

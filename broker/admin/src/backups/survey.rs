@@ -25,7 +25,6 @@ use raftline_services::inquiry::{Inquiry, InquiryError};
 use raftline_services::tiering::guard::COPY_ADVICE;
 use raftline_services::tiering::status::BackupSummary;
 use raftline_services::tiering::warnings::SurveyWarnings;
-use raftline_shard::limits::{BACKUP_STATE_LEVEL, TIERING_LEVEL};
 use raftline_tiering::backup::cut::{BackupHost, Interruption};
 use std::collections::BTreeSet;
 use tokio::sync::{MappedMutexGuard, Mutex, MutexGuard};
@@ -114,8 +113,7 @@ impl Host<'_> {
         }
     }
 
-    /// Locks the survey's state. A new controller continues from the metadata or, below feature level 17, from the last
-    /// question of its predecessor.
+    /// Locks the survey's state. A new controller continues from the metadata.
     async fn memory(&self) -> Result<MappedMutexGuard<'_, Memory>, OperationError> {
         let mut memory = self.survey.memory.lock().await;
 
@@ -124,10 +122,7 @@ impl Host<'_> {
                 .confirmed_image()
                 .await
                 .filter(|image| image.cluster.is_some());
-            let mut state = BackupState::clone(&image.ok_or(Interruption::Deposed)?.backups);
-            if state.bucket.is_none() && state.options.is_empty() {
-                state = self.service.tiering.backup_state();
-            }
+            let state = BackupState::clone(&image.ok_or(Interruption::Deposed)?.backups);
 
             *memory = Some(Memory::new(self.term.0, &state, self.now().monotonic));
         }
@@ -158,8 +153,7 @@ impl Host<'_> {
     /// Asks until every broker has looked for the current probe of every other, or until the deadline. A broker whose
     /// probe was not sought yet then counts as pending.
     async fn gather(&self, memory: &mut Memory, deadline: Monotonic) -> Answers {
-        memory.question.search.is_allowed =
-            self.service.view.image().feature_level >= TIERING_LEVEL;
+        memory.question.search.is_allowed = true;
 
         loop {
             let mut answers = self.ask_brokers(&memory.question).await;
@@ -195,12 +189,8 @@ impl Host<'_> {
             .map(|node| self.ask_for_report(*node, question))
             .collect();
         for (node, answer) in nodes.iter().zip(join_all(calls).await) {
-            match answer {
-                Ok(report) => {
-                    answers.reports.insert(*node, report);
-                }
-                Err(InquiryError::Unsupported) => answers.outdated.push(*node),
-                Err(_) => {}
+            if let Ok(report) = answer {
+                answers.reports.insert(*node, report);
             }
         }
 
@@ -256,11 +246,11 @@ impl Host<'_> {
         self.store_conclusions(memory, bucket).await?;
 
         let is_unused = bucket.is_none() && memory.question.backup_options.is_empty();
-        let verdict = if is_unused || image.feature_level < TIERING_LEVEL {
+        let verdict = if is_unused {
             Verdict::Unused
         } else if ownership == Ownership::Copy {
             Verdict::Refused(COPY_ADVICE.to_owned())
-        } else if ownership == Ownership::Unknown && answers.outdated.is_empty() {
+        } else if ownership == Ownership::Unknown {
             Verdict::Undecided(UNKNOWN_CAUSE.to_owned())
         } else if let Some(obstacle) = warnings::obstacle(answers, comparison, bucket) {
             obstacle
@@ -289,7 +279,7 @@ impl Host<'_> {
         Ok(verdict)
     }
 
-    /// Commits the conclusions with this id of the bucket, if the feature level allows it. Only then do brokers get it.
+    /// Commits the conclusions with this id of the bucket. Only then do brokers get it.
     async fn store_conclusions(
         &self,
         memory: &mut Memory,
@@ -305,9 +295,7 @@ impl Host<'_> {
             state.excluded.clone_from(&memory.excluded);
         };
 
-        if self.service.view.image().feature_level >= BACKUP_STATE_LEVEL {
-            self.service.change_state(&self.survey, change).await?;
-        }
+        self.service.change_state(&self.survey, change).await?;
 
         memory.question.search.marker = bucket.map(|id| id.0);
         Ok(())

@@ -68,7 +68,7 @@ impl BalancerService {
         join_all(requests).await.into_iter().flatten().collect()
     }
 
-    /// Stores a broker's report. Returns false if it sends none, as an older release does.
+    /// Stores a broker's report. Returns false if it sends none.
     async fn fetch_report(&self, driver: &Driver, node: NodeId, wait: Duration) -> bool {
         let inquiry = Inquiry::Balancer(BalancerInquiry::Load);
         let forwarder = &self.broker.forwarder;

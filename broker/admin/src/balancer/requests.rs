@@ -11,9 +11,7 @@ use raftline_proto::balancer_api as api;
 use raftline_proto::balancer_api::plan_request::Task as TaskKind;
 use raftline_proto::ids::NodeId;
 use raftline_shard::image::MetadataImage;
-use raftline_shard::limits::BALANCER_LEVEL;
 use raftline_shard::types::{BalancerCommand, ControllerCommand};
-use raftline_shard::upgrade_hint::upgrade_hint;
 use serde_json::{Value, json};
 use std::time::Duration;
 use tokio::sync::{Mutex, MutexGuard};
@@ -128,7 +126,6 @@ impl BalancerService {
         change: impl Fn(&mut BalancerState),
     ) -> Result<BalancerState, OperationError> {
         let driver = self.own_driver()?;
-        check_level(self.broker.view.image().feature_level)?;
         let _turn = take_turn(&driver.updates).await?;
 
         for _ in 0..UPDATE_ATTEMPTS {
@@ -222,17 +219,6 @@ fn task(request: &api::PlanRequest, image: &MetadataImage) -> Result<Task, Opera
     }
 }
 
-fn check_level(level: u32) -> Result<(), OperationError> {
-    if level < BALANCER_LEVEL {
-        let hint = upgrade_hint(BALANCER_LEVEL, level);
-        return Err(OperationError::Disabled(format!(
-            "the balancer is not available yet: {hint}"
-        )));
-    }
-
-    Ok(())
-}
-
 async fn take_turn(queue: &Mutex<()>) -> Result<MutexGuard<'_, ()>, OperationError> {
     timeout(QUEUE_WAIT, queue.lock()).await.map_err(|_| busy())
 }
@@ -244,15 +230,6 @@ fn busy() -> OperationError {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn changes_need_the_feature_level() {
-        assert!(matches!(
-            check_level(BALANCER_LEVEL - 1),
-            Err(OperationError::Disabled(_))
-        ));
-        assert_eq!(check_level(BALANCER_LEVEL), Ok(()));
-    }
 
     #[test]
     fn only_set_fields_are_changed_and_audited() {

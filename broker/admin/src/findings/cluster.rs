@@ -113,14 +113,6 @@ fn without_status(node: u32, cause: &NoStatus) -> Vec<Finding> {
             );
             vec![Finding::problem(FindingCode::BrokerNotChecked, message)]
         }
-        NoStatus::OlderRelease { problems, warnings } => {
-            let named = |text: &String| format!("broker {node}: {text}");
-            let problem = |text| Finding::problem(FindingCode::BrokerNotReady, named(text));
-            let warning = |text| Finding::warning(FindingCode::BrokerWarning, named(text));
-
-            let problems = problems.iter().map(problem);
-            problems.chain(warnings.iter().map(warning)).collect()
-        }
     };
 
     findings.into_iter().map(|it| it.broker(node)).collect()

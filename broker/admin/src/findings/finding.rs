@@ -53,7 +53,7 @@ pub struct Findings {
     pub warnings: Vec<Finding>,
 }
 
-/// The kind of a finding. Scripts rely on the serialized names, which `docs/cli.md` lists.
+/// The kind of a finding. Scripts rely on the serialized names, which `docs/exit-codes.md` lists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum FindingCode {

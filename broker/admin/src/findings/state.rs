@@ -16,11 +16,6 @@ pub enum NoStatus {
     Silent(String),
     /// Looking up the broker's address failed with this error.
     NoAddress(String),
-    /// The broker is up, but its release sends other brokers only these sentences.
-    OlderRelease {
-        problems: Vec<String>,
-        warnings: Vec<String>,
-    },
 }
 
 /// The cluster's current feature level, and the highest level to which it could be raised.
@@ -46,14 +41,14 @@ impl ClusterState {
         }
     }
 
-    /// Returns the feature levels, or `None` if no broker responded. A broker that reports none supports only level 1.
+    /// Returns the feature levels, or `None` if no broker responded.
     pub fn levels(&self) -> Option<Levels> {
         let statuses = || self.nodes.values().flatten();
-        let now = statuses().map(|it| it.feature_level.max(1)).max()?;
+        let now = statuses().map(|it| it.feature_level).max()?;
 
         let mut known_by_all = None;
         if self.nodes.values().all(Result::is_ok) {
-            known_by_all = statuses().map(|it| it.feature_level_max.max(1)).min();
+            known_by_all = statuses().map(|it| it.feature_level_max).min();
         }
 
         Some(Levels { now, known_by_all })

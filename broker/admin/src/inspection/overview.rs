@@ -91,7 +91,7 @@ impl Admin {
 
         let mut statuses = Statuses::new();
         for (node, answer) in nodes.into_iter().zip(answers) {
-            let status = answer.map_err(|error| missing_status(&error, &reports[&node]));
+            let status = answer.map_err(|error| NoStatus::Silent(error.to_string()));
             statuses.insert(node.0, status);
         }
 
@@ -155,7 +155,7 @@ impl Inspection {
         counts
     }
 
-    /// Summarises this broker. The consoles of older releases judge the cluster from these summaries alone.
+    /// Summarises this broker.
     pub(super) fn own_report(self: &Arc<Self>) -> BrokerReport {
         let status = self.health.quick_status();
         let mut found = findings::of_broker(&status);
@@ -207,23 +207,6 @@ impl Inspection {
         }
 
         found.map(|(reasons, ..)| reasons)
-    }
-}
-
-/// Explains a failed status request. A broker of an older release is judged by its report instead.
-fn missing_status(error: &OperationError, report: &Result<BrokerReport, InquiryError>) -> NoStatus {
-    match (error, report) {
-        (OperationError::Disabled(_), Ok(report)) => NoStatus::OlderRelease {
-            problems: report.problems.clone(),
-            warnings: report.warnings.clone(),
-        },
-        (OperationError::Disabled(_), Err(cause)) => NoStatus::OlderRelease {
-            problems: Vec::new(),
-            warnings: vec![format!(
-                "its status cannot be shown, which is normal during an upgrade. Cause: {cause}"
-            )],
-        },
-        _ => NoStatus::Silent(error.to_string()),
     }
 }
 

@@ -14,8 +14,7 @@ use std::collections::{BTreeMap, HashMap};
 pub struct TopicUsage {
     /// The size of the leaders' logs.
     pub bytes: u64,
-    /// The size of the records in the bucket. Older brokers omit it.
-    #[serde(default)]
+    /// The size of the records in the bucket.
     pub remote_bytes: u64,
     /// The number of offsets, which includes transaction markers and records that compaction has removed.
     pub records: u64,

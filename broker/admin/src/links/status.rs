@@ -36,8 +36,7 @@ pub struct PartitionStatus {
     /// The latest time, in milliseconds since 1970, at which the source had nothing that is not copied by now. Until
     /// the copy first catches up, it is the time at which copying began. A closed copy keeps its last value.
     pub synced_at_ms: Option<i64>,
-    /// The source's leader epoch at the end of the copy. Older brokers omit it.
-    #[serde(default)]
+    /// The source's leader epoch at the end of the copy.
     pub source_epoch: Option<u32>,
 }
 

@@ -24,7 +24,6 @@ use raftline_services::audit::{self, changes};
 use raftline_shard::controller::snapshots;
 use raftline_shard::image::MetadataImage;
 use raftline_shard::image::access::UserGroups;
-use raftline_shard::limits::MOVES_LEVEL;
 use raftline_shard::types::{ControllerCommand, ControllerReply};
 use std::sync::Arc;
 use tokio_stream::Iter;
@@ -315,15 +314,6 @@ impl Forwarding for ForwardingService {
             return Err(Status::unavailable(
                 "the cluster has not formed yet: start a majority of its founding brokers first",
             ));
-        }
-
-        if image.feature_level < MOVES_LEVEL {
-            return Err(Status::failed_precondition(format!(
-                "brokers cannot join until the cluster's upgrade is finalized. Upgrade all brokers, then \
-                 run `raftline cluster upgrade finalize` to raise the feature level from {} to at least \
-                 {MOVES_LEVEL}",
-                image.feature_level
-            )));
         }
 
         let node = NodeId(node);

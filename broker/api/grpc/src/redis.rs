@@ -48,14 +48,13 @@ impl RedisTables for RedisService {
         let (context, mut table) = self.open(&request, Operation::Describe)?;
         let mut pipeline = Pipeline::new(&self.0.budgets, table_body::account_of(&request)?);
         pipeline.set_user(self.0.redis_shares(&context.principal));
-        let extensions = self.0.tables.check_redis_extensions();
-        pipeline.database = database_of(request.get_ref(), &table, &extensions)
-            .map_err(Status::invalid_argument)?;
+        pipeline.database =
+            database_of(request.get_ref(), &table).map_err(Status::invalid_argument)?;
         let encoded = match pipeline.database {
             0 => &request.get_ref().commands,
             _ => &request.get_ref().database_commands,
         };
-        let [reads, writes] = parse(encoded, &table, &extensions, &mut pipeline)?;
+        let [reads, writes] = parse(encoded, &table, &mut pipeline)?;
         let admission = &self.0.admission;
         for (operation, _) in [(Operation::Read, reads), (Operation::Write, writes)]
             .into_iter()
@@ -201,16 +200,11 @@ impl RedisService {
     }
 }
 
-fn database_of(
-    request: &ExecuteRequest,
-    table: &RedisTable,
-    extensions: &Result<(), String>,
-) -> Result<u8, String> {
+fn database_of(request: &ExecuteRequest, table: &RedisTable) -> Result<u8, String> {
     if request.database == 0 {
         return Ok(0);
     }
 
-    extensions.clone()?;
     Ok(commands::parse_database(
         request.database.to_string().as_bytes(),
         table.is_sharded,
@@ -221,7 +215,6 @@ fn database_of(
 fn parse(
     mut encoded: &[u8],
     table: &RedisTable,
-    extensions: &Result<(), String>,
     pipeline: &mut Pipeline,
 ) -> Result<[bool; 2], Status> {
     let mut arguments = Vec::new();
@@ -251,12 +244,6 @@ fn parse(
                     "ERR unknown command: the gRPC API accepts only Redis commands that read or write keys",
                 ),
             },
-            Some(_)
-                if let Err(refusal) = extensions
-                    && command.is_some_and(|it| it.needs_extensions(&arguments)) =>
-            {
-                pipeline.push_error(refusal);
-            }
             Some((_, None)) => pipeline.push_error(CROSS_SLOT),
             Some((access, Some(route))) => {
                 reads = reads || access != Access::Write;

@@ -10,12 +10,10 @@ use crate::operations::server;
 use crate::{ReplyStream, fetch, groups, metadata, produce, queues};
 use futures_util::FutureExt as _;
 use raftline_admin::permissions::RequiresPermissions;
-use raftline_peer::forwarding::{CLIENT_HOST, FORWARDED_HEADER};
 use raftline_proto::api as pb;
 use raftline_services::admission::permissions::RequiredPermission::{self, ByName};
 use raftline_services::broker::Broker;
 use raftline_services::request::{RequestContext, Work};
-use raftline_shard::limits::FORWARDING_LEVEL;
 use std::sync::Arc;
 use tonic::body::Body;
 use tonic::codegen::http;
@@ -162,10 +160,8 @@ impl BrokerService {
         request: Request<pb::ListConsumerGroupsRequest>,
     ) -> Result<Response<pb::ListConsumerGroupsReply>, Status> {
         let context = context(&request)?;
-        // A broker of an older version collects the lists of all brokers itself.
-        let here_only = self.is_forwarded(&request);
         Ok(respond(
-            groups::list(&self.0, &context, request.into_inner(), here_only).await,
+            groups::list(&self.0, &context, request.into_inner()).await,
         ))
     }
 
@@ -174,7 +170,7 @@ impl BrokerService {
         request: Request<pb::ConsumerGroupHeartbeatRequest>,
     ) -> Result<Response<pb::ConsumerGroupHeartbeatReply>, Status> {
         let context = self.authorize(&request)?;
-        let host = self.client_host(&request).unwrap_or_else(|| context.host());
+        let host = context.host();
         let reply = groups::consumer_group_heartbeat(&self.0, &context, request.into_inner(), host);
         Ok(respond(reply.await.unwrap_or_else(ErrorReply::refused)))
     }
@@ -191,22 +187,6 @@ impl BrokerService {
             .check_permissions(&self.0, &context)
             .map_err(errors::denial_status)?;
         Ok(context)
-    }
-
-    /// Returns true if a header says that a broker of an older version forwarded the request. The header is ignored
-    /// once the cluster's feature level is too high for such brokers to be members.
-    fn is_forwarded<T>(&self, request: &Request<T>) -> bool {
-        let may_be_older = self.0.view.image().feature_level < FORWARDING_LEVEL;
-        may_be_older && request.metadata().contains_key(FORWARDED_HEADER)
-    }
-
-    /// Returns the original client's host, for a request that a broker of an older version forwarded.
-    fn client_host<T>(&self, request: &Request<T>) -> Option<String> {
-        let told = request
-            .metadata()
-            .get(CLIENT_HOST)
-            .filter(|_| self.is_forwarded(request))?;
-        told.to_str().ok().map(str::to_owned)
     }
 }
 

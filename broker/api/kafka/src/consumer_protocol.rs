@@ -99,7 +99,7 @@ fn accepted(
     answer: ConsumerHeartbeatAnswer,
 ) -> ConsumerGroupHeartbeatResponse {
     let assignment = answer.assignment.map(|mut assignment| {
-        // A coordinator of an older version may have assigned topics that the client may not describe.
+        // The client may have lost its permission to describe a topic since the assignment.
         assignment.retain(|topic, _| {
             listener
                 .broker

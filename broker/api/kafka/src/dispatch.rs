@@ -222,7 +222,6 @@ async fn versions(
         error,
         call.throttle_ms(),
         SERVED,
-        features::enabled(listener),
     )]))
 }
 

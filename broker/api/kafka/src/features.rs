@@ -1,36 +1,23 @@
-//! Kafka's feature levels, and UpdateFeatures. The levels follow Raftline's own feature level, so an update succeeds
+//! Kafka's feature levels, and UpdateFeatures. The levels are fixed, so an update succeeds
 //! only if it asks for what is already in force.
 
 use super::call::Call;
 use super::errors::{KafkaError, outcome};
 use super::listener::ListenerState;
-use raftline_kafka::api_versions::Features;
+use raftline_kafka::api_versions::FEATURES;
 use raftline_kafka::error::ErrorCode;
 use raftline_kafka::kafka_protocol::messages::update_features_request::FeatureUpdateKey;
 use raftline_kafka::kafka_protocol::messages::update_features_response::UpdatableFeatureResult;
 use raftline_kafka::kafka_protocol::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};
-use raftline_shard::limits::{SHARES_LEVEL, TRANSACTIONS_LEVEL};
-
-/// Returns the features that the cluster's feature level enables.
-pub(crate) fn enabled(listener: &ListenerState) -> Features {
-    let level = listener.broker.view.image().feature_level;
-    Features {
-        has_transactions: level >= TRANSACTIONS_LEVEL,
-        has_shares: level >= SHARES_LEVEL,
-    }
-}
 
 /// Handles UpdateFeatures. As in Kafka, one rejected update fails the whole request.
 pub(crate) async fn update(
-    listener: &ListenerState,
+    _: &ListenerState,
     call: &Call,
     request: UpdateFeaturesRequest,
 ) -> UpdateFeaturesResponse {
-    let features = enabled(listener);
     let updates = request.feature_updates;
-    let checked = updates
-        .iter()
-        .try_for_each(|update| check(features, update));
+    let checked = updates.iter().try_for_each(check);
 
     let mut results = Vec::new();
     if checked.is_ok() && call.version() <= RESULTS_THROUGH {
@@ -49,10 +36,10 @@ pub(crate) async fn update(
         .with_results(results)
 }
 
-fn check(features: Features, update: &FeatureUpdateKey) -> Result<(), KafkaError> {
+fn check(update: &FeatureUpdateKey) -> Result<(), KafkaError> {
     let name = &*update.feature;
     let wanted = update.max_version_level;
-    let finalized = features.finalized().iter().find(|it| it.0 == name);
+    let finalized = FEATURES.iter().find(|it| it.0 == name);
     let current = finalized.map_or(0, |it| it.1);
 
     if !(UPGRADE..=UNSAFE_DOWNGRADE).contains(&update.upgrade_type) {
@@ -72,8 +59,7 @@ fn check(features: Features, update: &FeatureUpdateKey) -> Result<(), KafkaError
     let advice = if wanted < current {
         "Raftline cannot downgrade or disable a feature. Omit this change"
     } else {
-        "Kafka's features follow Raftline's feature level. Omit this change, or run \
-        `raftline cluster upgrade finalize` to enable all that the installed version supports"
+        "Raftline does not support that level. Omit this change"
     };
     let why =
         format!("{name:.255} stays at level {current}, and was not set to {wanted}: {advice}");

@@ -15,13 +15,7 @@ impl Session {
         argument: &[u8],
     ) -> Result<Result<(), Refusal>, Closed> {
         let is_sharded = self.existing_table().is_some_and(|table| table.is_sharded);
-        let extensions = self.listener.broker.tables.check_redis_extensions();
-
-        let database = match parse_database(argument, is_sharded) {
-            Ok(0) => Ok(0),
-            Ok(database) => extensions.clone().map(|()| database),
-            Err(text) => Err(text.to_owned()),
-        };
+        let database = parse_database(argument, is_sharded).map_err(str::to_owned);
 
         let plausible_number =
             parse_integer(argument).filter(|number| (1..PLAUSIBLE_DATABASES).contains(number));
@@ -35,11 +29,6 @@ impl Session {
             }
 
             return Ok(database.and_then(|database| {
-                // An older leader does not know the command, and has only database 0.
-                if extensions.is_err() {
-                    return self.queue(&fixed_reply(OK), Route::default(), None);
-                }
-
                 self.transaction.note_database(database);
                 self.queue(encoded, Route::default(), None)
             }));

@@ -23,16 +23,7 @@ struct TableSize {
 }
 
 impl TableSize {
-    fn add(&mut self, mut usage: Usage) {
-        // An older broker reports only the totals.
-        if usage.databases.is_empty() && usage.keys > 0 {
-            usage.databases.push(DatabaseSize {
-                number: 0,
-                keys: usage.keys,
-                expiring_keys: usage.expiring_keys,
-            });
-        }
-
+    fn add(&mut self, usage: Usage) {
         self.bytes += usage.bytes;
         self.lua_bytes += usage.lua_bytes;
         for database in usage.databases {

@@ -6,9 +6,7 @@ use raftline_proto::access::Operation;
 use raftline_services::cluster::TopicError;
 use raftline_services::cluster::configs::{ConfigChange, ConfigOwner};
 use raftline_services::request::{RequestContext, Work};
-use raftline_shard::topic_configs::notifications::{
-    NOTIFICATIONS, NOTIFICATIONS_LEVEL, NotificationFlags,
-};
+use raftline_shard::topic_configs::notifications::{NOTIFICATIONS, NotificationFlags};
 use raftline_tables::redis::commands::Access;
 use std::sync::Arc;
 
@@ -36,7 +34,6 @@ impl Session {
         }
 
         let broker = Arc::clone(&self.listener.broker);
-        broker.tables.check_redis_level(NOTIFICATIONS_LEVEL)?;
         self.require(Operation::AlterConfigs)?;
         self.authorize(Access::Read).await?;
 

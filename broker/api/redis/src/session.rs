@@ -212,10 +212,6 @@ impl Session {
 
         self.authorize(command.access_for(args)).await?;
 
-        if command.needs_extensions(args) {
-            self.listener.broker.tables.check_redis_extensions()?;
-        }
-
         let table = self.table.as_ref().ok_or(
             "ERR internal error: the command was not executed. Please report it with `raftline debug \
              bundle`",

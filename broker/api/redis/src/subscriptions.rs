@@ -215,7 +215,6 @@ impl Session {
         names: &[&[u8]],
     ) -> Result<SubscriptionMemory, Refusal> {
         self.authorize(Access::Read).await?;
-        self.listener.broker.tables.check_redis_extensions()?;
         self.admit_read().await?;
 
         if names.iter().any(|name| name.len() > CHANNEL_BYTES_MAX) {

@@ -11,7 +11,6 @@ use crate::session::{Refusal, Session};
 use raftline_proto::resp::reply::Protocol;
 use raftline_services::tables::mailbox::Letter;
 use raftline_services::tables::tracking::TrackingMode;
-use raftline_tables::redis::limits::TRACKING_LEVEL;
 
 impl Session {
     /// Handles `CLIENT TRACKING`. The pipeline must be empty.
@@ -30,7 +29,6 @@ impl Session {
         }
 
         let tables = &self.listener.broker.tables;
-        tables.check_redis_level(TRACKING_LEVEL)?;
 
         // A repeated command keeps the tracked keys, because the client keeps its cache.
         let mut tracker = self.pipeline.tracker.take().unwrap_or_else(|| {

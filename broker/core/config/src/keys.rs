@@ -214,6 +214,15 @@ pub const KEYS: &[Key] = &[
          token, start the broker without this option: it prints the token and exits. The token is valid for \
          that copy only",
     ),
+    Key {
+        name: "upgrade-data",
+        value: "",
+        default: Some("false"),
+        dev_default: None,
+        arity: Arity::Switch,
+        help: "Convert a data directory that is too old for a rolling upgrade. Stop all brokers first. The \
+            conversion cannot be undone",
+    },
     one(
         "grpc",
         "[SCHEME://]HOST:PORT",

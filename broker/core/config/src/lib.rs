@@ -112,6 +112,8 @@ pub struct Config {
     /// The token that allows one specific copy of a data directory to be used. The broker prints it when it rejects the
     /// copy.
     pub copy_token: Option<String>,
+    /// Whether a data directory below the lowest supported feature level may be converted.
+    pub upgrades_data: bool,
     pub timings: Timings,
     /// The limits and timeouts of consumer groups.
     pub groups: GroupsConfig,
@@ -424,6 +426,8 @@ fn resolve(values: &Values, cores: usize) -> Result<Config, ConfigError> {
         default_topic_configs: reader.topic_config_defaults()?,
         copies,
         copy_token: reader.optional("adopt-copy-token", "a token", |text| Some(text.to_owned()))?,
+        upgrades_data: reader
+            .required("upgrade-data", "true or false", |text| text.parse().ok())?,
         disk_reserve_bytes: reader.size("disk-reserve", 0, 1 << 50)?,
         direct_io: reader.required("direct-io", "true or false", |text| text.parse().ok())?,
         stale_metadata_writes: reader.required(

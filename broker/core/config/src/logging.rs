@@ -4,7 +4,6 @@ mod level;
 pub mod loggers;
 #[cfg(feature = "otlp")]
 mod otlp;
-mod targets;
 
 pub use level::{LogLevel, LogLevelError, level, set_level};
 
@@ -31,13 +30,7 @@ pub fn filter(text: &str) -> Option<Targets> {
         .all(|part| is_level(part) || part.contains(['=', ':', '_']));
 
     // Rejoin the trimmed parts, because the library treats a space as part of a module name.
-    parts
-        .join(",")
-        .parse()
-        .ok()
-        .filter(|_| clear)
-        .as_ref()
-        .map(targets::with_moved_modules)
+    parts.join(",").parse().ok().filter(|_| clear).as_ref()
 }
 
 /// Returns the most verbose level that the filter enables for any module.

@@ -77,10 +77,6 @@ impl Environment<SimDisk> for RoundCatcher {
         SendOutcome::Busy
     }
 
-    fn may_journal(&self) -> bool {
-        false
-    }
-
     fn reply(&mut self, _: RequestId, _: OutReply) {}
     fn compact(&mut self, _: CompactionJob<SimDisk>) {}
     fn sync_failed(&mut self, _: &io::Error) {}

@@ -51,15 +51,6 @@ pub trait Environment<D: Disk> {
         None
     }
 
-    /// Returns true if the shared write-ahead journal may be created. Older Raftline versions ignore the journal and
-    /// would lose its entries, so it is allowed only once they can no longer start on this data directory.
-    fn may_journal(&self) -> bool;
-
-    /// Returns true if logs may keep new entries in memory and in the journal only, and write their segments later.
-    fn may_write_lazily(&self) -> bool {
-        self.may_journal()
-    }
-
     /// Runs [`OpenJob::run`] on another thread, and passes the result to [`super::Executor::log_opened`]. An
     /// environment without threads returns the job, and the executor runs it at once.
     fn open_log(&mut self, job: OpenJob<D>) -> Option<OpenJob<D>> {

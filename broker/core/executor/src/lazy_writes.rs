@@ -17,8 +17,6 @@ use crate::payload::Payload;
 #[derive(Default)]
 pub(crate) struct LazyWritePolicy {
     limits: Option<TailLimits>,
-    /// Whether the cluster's feature level allows it.
-    is_allowed: bool,
     /// A late write has no client to report an error to, and stops the process. A copy-on-write file system that is
     /// nearly full may reject a write even into preallocated space.
     is_disk_low: bool,
@@ -28,8 +26,7 @@ pub(crate) struct LazyWritePolicy {
 
 impl LazyWritePolicy {
     /// Starts an iteration of the event loop in which the shard handles `events`.
-    pub(crate) fn begin_turn(&mut self, is_allowed: bool, events: &[Event<Payload>]) {
-        self.is_allowed = is_allowed;
+    pub(crate) fn begin_turn(&mut self, events: &[Event<Payload>]) {
         self.eager.clear();
         for event in events {
             match event {
@@ -56,7 +53,7 @@ impl LazyWritePolicy {
     /// Returns the limits of the group's tail, or `None` if its entries must be written now. The metadata log is always
     /// written at once, because it is small and offline recovery depends on it.
     pub(crate) fn limits_for(&self, group: GroupId) -> Option<&TailLimits> {
-        let is_lazy = self.is_allowed && !self.is_disk_low && group != GroupId::METADATA;
+        let is_lazy = !self.is_disk_low && group != GroupId::METADATA;
         self.limits
             .as_ref()
             .filter(|_| is_lazy && !self.eager.contains(&group))
@@ -64,8 +61,7 @@ impl LazyWritePolicy {
 }
 
 impl<D: Disk> Executor<D> {
-    /// Lets the logs keep new entries in memory within `limits`, whenever
-    /// [`crate::Environment::may_write_lazily`] allows it.
+    /// Lets the logs keep new entries in memory within `limits`.
     #[must_use]
     pub fn with_tails(mut self, limits: TailLimits) -> Self {
         self.logs.lazy_writes.limits = Some(limits);

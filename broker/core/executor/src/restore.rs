@@ -351,12 +351,9 @@ impl Restore {
                 Incarnation(rand::random()),
             )?;
             identity.configure_members(self.nodes.keys().copied().collect_set())?;
-            self.image
-                .cluster
-                .iter()
-                .try_for_each(|(id, _)| identity.save_cluster_id(*id))?;
-
-            identity.save_feature_level(self.image.feature_level)?;
+            if let Some((id, _)) = self.image.cluster {
+                identity.save_cluster(id, self.image.feature_level)?;
+            }
 
             // Record the shard count, so that even the first start can use a different one.
             identity.save_shard_generations(vec![1; self.nodes[node] as usize], 0)?;
@@ -776,6 +773,14 @@ fn best_log<D: Disk>(
             ..best
         },
     ))
+}
+
+/// Returns the metadata in a broker's data directory, including uncommitted changes. Changes and locks nothing.
+pub fn stored_metadata<D: Disk>(disk: &D, directory: &Path) -> Option<MetadataImage> {
+    let directories = [directory.to_owned()];
+    let copies = Backup::open_all(disk, &directories).ok()?;
+    let (log, _) = best_log(&copies, GroupId::METADATA, &[])?;
+    read_image(&log).filter(|image| image.cluster.is_some())
 }
 
 /// Builds the metadata image from the whole metadata log.

@@ -233,9 +233,7 @@ impl<D: Disk> Executor<D> {
         }
 
         self.pending_fetches.note_completed(events);
-        self.logs
-            .lazy_writes
-            .begin_turn(outside.may_write_lazily(), events);
+        self.logs.lazy_writes.begin_turn(events);
     }
 }
 

@@ -304,10 +304,7 @@ impl<D: Disk> Executor<D> {
         let mut journal = None;
         if !logs.is_empty() {
             let tickets = logs.iter_mut().map(|(_, ticket)| ticket);
-            journal = self
-                .journal
-                .absorb_tickets(now, tickets, || outside.may_journal())
-                .map(Arc::new);
+            journal = self.journal.absorb_tickets(now, tickets).map(Arc::new);
         }
         self.logs.note_tickets(&logs);
         if self.logs.unsynced.waits_for_journal() {

@@ -1,11 +1,13 @@
 //! The identity file: a header line with the format and a checksum, followed by human-readable TOML.
 //!
 //! ```text
-//! raftline identity, format 4, crc 5f0a2b11
+//! raftline identity, format 6, crc 5f0a2b11
 //! node = 1
 //! incarnation = "00000000d15c0000"
 //! cluster-name = "prod"
 //! cluster-id = "…32 hex digits…"
+//! feature-level = 18
+//! members = [1, 2]
 //! starts = 12
 //! shards = [12, 12]
 //! alone-with = 3507
@@ -23,12 +25,9 @@
 //! - `peer-starts` is each peer's last start: its number, its boot id, and the highest record count that it reported.
 //! - `alone-with` is this directory's record count at its first start since a peer last accepted it.
 //! - `witnessed` says that the directory must contain the file `recorded`.
-//!
-//! Format 1 lacks `starts` and the scalar fields after it, and `peer-starts`. Format 2 lacks the record count in
-//! `peer-starts`, and format 3 lacks `witnessed`. Format 5 is written from feature level 2, so that a version that may
-//! not support the level rejects the directory. It adds `feature-level` and `members`, the initial brokers. Format 6 is
-//! written if the file has `joined` (the metadata position at which this broker rejoined), `gone` (removed brokers) or
-//! `addresses` (registered addresses that are not configured).
+//! - `members` are the cluster's initial brokers, and `gone` the removed ones.
+//! - `joined` is the metadata position at which this broker rejoined.
+//! - `addresses` are the registered addresses that are not configured.
 //!
 //! The checksum is the CRC-32 of the format (four bytes, little-endian; omitted before format 3) and of everything
 //! after the first line. The file is replaced atomically: write a temporary file, fsync, rename, fsync the directory.
@@ -38,6 +37,7 @@ use super::{IdentityError, StartStamp, io_error};
 use raftline_proto::ids::{BootId, ClusterId, Incarnation, Index, NodeId, Term};
 use raftline_proto::ordering::CollectOrdered;
 use raftline_shard::config::Joined;
+use raftline_shard::limits::FEATURE_LEVEL_MIN;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{File, OpenOptions};
@@ -127,7 +127,7 @@ impl IdentityRecord {
             incarnation,
             cluster_name,
             cluster_id: None,
-            feature_level: 1,
+            feature_level: FEATURE_LEVEL_MIN,
             members: BTreeSet::new(),
             gone: BTreeSet::new(),
             disks_through: Index::ZERO,
@@ -177,13 +177,6 @@ pub(crate) fn read(directory: &Path) -> Result<Option<LoadedIdentity>, IdentityE
         }),
         Err(DecodeError::Damaged(reason)) => Err(IdentityError::Damaged { path, reason }),
     }
-}
-
-/// Returns the peers recorded in the directory, if it was last used by Raftline's first release. That release is
-/// recognised by identity format 1, which has no start count.
-pub fn first_release_peers(directory: &Path) -> Option<BTreeSet<NodeId>> {
-    let facts = read(directory).ok()??.facts;
-    (facts.starts == 0).then(|| facts.peers.into_keys().collect_set())
 }
 
 /// Repairs a corrupt identity file by finding the one bit whose inversion makes its checksum match. CRC-32 gives each
@@ -310,7 +303,7 @@ fn encode(facts: &IdentityRecord, birth: &FileId) -> Vec<u8> {
         incarnation: facts.incarnation.to_string(),
         cluster_name: facts.cluster_name.clone(),
         cluster_id: facts.cluster_id.map(|id| id.to_string()),
-        feature_level: (facts.feature_level > 1).then_some(facts.feature_level),
+        feature_level: Some(facts.feature_level),
         members: facts.members.iter().map(|node| node.0).collect(),
         gone: facts.gone.iter().map(|node| node.0).collect(),
         disks_through: facts.disks_through.0,
@@ -328,25 +321,9 @@ fn encode(facts: &IdentityRecord, birth: &FileId) -> Vec<u8> {
     };
     let body = toml::to_string(&layout).expect("texts and numbers are always TOML");
 
-    let format = match facts {
-        IdentityRecord {
-            joined: Some(_), ..
-        } => FORMAT,
-        IdentityRecord {
-            disks_through,
-            addresses,
-            ..
-        } if disks_through.0 > 0 || !addresses.is_empty() => FORMAT,
-        IdentityRecord {
-            feature_level: 0..=1,
-            ..
-        } => FORMAT_OF_LEVEL_1,
-        _ => FORMAT_OF_FOUNDERS,
-    };
-
     format!(
-        "{MAGIC}{format}, crc {:08x}\n{body}",
-        checksum(format, &body)
+        "{MAGIC}{FORMAT}, crc {:08x}\n{body}",
+        checksum(FORMAT, &body)
     )
     .into_bytes()
 }
@@ -509,13 +486,5 @@ const MAGIC: &str = "raftline identity, format ";
 /// size. The file of the largest cluster is smaller.
 const CORRECTED_BYTES_MAX: usize = 128 << 10;
 
-/// The newest format. All earlier formats can be read.
+/// The format that is written. See [`crate::old_formats`] for the earlier ones.
 const FORMAT: u32 = 6;
-
-/// The identity file format that one of the cluster's initial brokers writes, as long as no broker has been added,
-/// replaced or removed.
-const FORMAT_OF_FOUNDERS: u32 = 5;
-
-/// The identity file format that is written while the cluster is at feature level 1, so that the previous release can
-/// still read it.
-const FORMAT_OF_LEVEL_1: u32 = 4;

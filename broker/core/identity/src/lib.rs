@@ -11,12 +11,12 @@ mod copy_mark;
 mod copy_token;
 mod error;
 mod file;
+pub mod old_formats;
 mod permissions;
 mod rollback_marker;
 mod start;
 
 pub use copy_token::copy_token;
-pub use file::first_release_peers;
 pub use permissions::restrict_permissions;
 
 pub use error::{ClusterMismatch, IdentityError};
@@ -25,7 +25,7 @@ use parking_lot::Mutex;
 use raftline_proto::ids::{BootId, ClusterId, Incarnation, Index, NodeId};
 use raftline_proto::released_texts;
 use raftline_shard::config::Joined;
-use raftline_shard::limits::FEATURE_LEVEL_MAX;
+use raftline_shard::limits::{FEATURE_LEVEL_MAX, FEATURE_LEVEL_MIN};
 use rustix::fs::{FlockOperation, flock};
 pub use start::{Recorded, Rollback, StartStamp};
 use std::collections::{BTreeMap, BTreeSet};
@@ -84,6 +84,9 @@ pub enum CopyPolicy {
 impl Identity {
     /// Locks the directory for this process, and formats it if it is empty or missing. `drawn` must be random, and
     /// becomes the id (incarnation) of a newly formatted directory.
+    ///
+    /// Raises the directory to [`FEATURE_LEVEL_MIN`], so that older releases refuse it. The caller first checks with
+    /// [`old_formats::OldIdentity`] whether that needs the operator's consent.
     ///
     /// # Errors
     /// See [`IdentityError`]. On failure, only the directory's lock file has changed.
@@ -192,6 +195,7 @@ impl Identity {
 
         // Save the new count before sending any message, so that no two processes share a start number.
         facts.starts += 1;
+        facts.feature_level = facts.feature_level.max(FEATURE_LEVEL_MIN);
         file::write(directory, &facts)?;
 
         let directory = directory.to_owned();
@@ -397,21 +401,38 @@ impl Identity {
         self.facts.lock().peers.get(&node).copied()
     }
 
-    /// Durably saves the cluster's id. Blocks on the disk the first time.
+    /// Returns whether [`Identity::save_cluster`] would change nothing.
+    #[must_use]
+    pub fn has_saved_cluster(&self, id: ClusterId, feature_level: u32) -> bool {
+        let facts = self.facts.lock();
+        facts.cluster_id == Some(id)
+            && facts.feature_level >= feature_level
+            && self.members.get().is_none_or(|all| *all == facts.members)
+    }
+
+    /// Durably saves the cluster's id, its initial brokers, and its feature level if that is higher. Versions that do
+    /// not support the level then reject this directory, and this node rejects peers that run them. Blocks on the disk.
     ///
     /// # Errors
     /// [`IdentityError::OtherCluster`] if a different id is on record, or an I/O error.
-    pub fn save_cluster_id(&self, id: ClusterId) -> Result<(), IdentityError> {
-        match self.cluster_id() {
-            Some(known) if known == id => Ok(()),
-            Some(known) => Err(IdentityError::OtherCluster { known, found: id }),
-            None => self.update(&self.lock.lock(), |facts| facts.cluster_id = Some(id)),
+    pub fn save_cluster(&self, id: ClusterId, feature_level: u32) -> Result<(), IdentityError> {
+        if let Some(known) = self.cluster_id()
+            && known != id
+        {
+            return Err(IdentityError::OtherCluster { known, found: id });
         }
+
+        self.update(&self.lock.lock(), |facts| {
+            facts.cluster_id = Some(id);
+            facts.feature_level = facts.feature_level.max(feature_level);
+            if let Some(members) = self.members.get() {
+                facts.members.clone_from(members);
+            }
+        })
     }
 
     /// Sets the configured initial brokers. Once the directory has joined the cluster, the list may add later brokers
-    /// but omit none, because a different majority could overrule earlier decisions. The list is stored from feature
-    /// level 2.
+    /// but omit none, because a different majority could overrule earlier decisions.
     ///
     /// # Errors
     /// [`IdentityError::OtherMembers`] if an initial broker that was not removed is missing.
@@ -547,21 +568,6 @@ impl Identity {
     #[must_use]
     pub fn feature_level(&self) -> u32 {
         self.facts.lock().feature_level
-    }
-
-    /// Durably saves a higher feature level, blocking on the disk. Versions that do not support the level then reject
-    /// this directory, and this node rejects peers that run them.
-    ///
-    /// # Errors
-    /// Fails if the identity file cannot be written.
-    pub fn save_feature_level(&self, level: u32) -> Result<(), IdentityError> {
-        if level <= self.feature_level() {
-            return Ok(());
-        }
-        let members = self.members.get().cloned().unwrap_or_default();
-        self.update(&self.lock.lock(), |facts| {
-            (facts.feature_level, facts.members) = (level, members)
-        })
     }
 
     /// Compares a peer's data directory id and startup counters with those on record, to detect a replaced or

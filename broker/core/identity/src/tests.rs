@@ -29,7 +29,9 @@ fn identity_survives_a_restart() {
         PeerDiskStatus::First
     );
 
-    identity.save_cluster_id(ClusterId(9)).unwrap();
+    identity
+        .save_cluster(ClusterId(9), FEATURE_LEVEL_MIN)
+        .unwrap();
     drop(identity);
 
     let identity = Identity::claim(&path, NodeId(1), "test", Incarnation(5)).unwrap();
@@ -54,7 +56,7 @@ fn identity_survives_a_restart() {
         }
     );
     assert!(matches!(
-        identity.save_cluster_id(ClusterId(10)),
+        identity.save_cluster(ClusterId(10), FEATURE_LEVEL_MIN),
         Err(IdentityError::OtherCluster {
             known: ClusterId(9),
             found: ClusterId(10)
@@ -533,7 +535,9 @@ fn initial_brokers_are_fixed_once_the_directory_has_joined() {
 
     let joined = claim();
     joined.configure_members(brokers(3)).unwrap();
-    joined.save_feature_level(2).unwrap();
+    joined
+        .save_cluster(ClusterId(1), FEATURE_LEVEL_MIN)
+        .unwrap();
     drop(joined);
 
     let again = claim();

@@ -17,7 +17,6 @@ use raftline_engine::threads::heartbeat::HeartbeatSender;
 use raftline_engine::threads::inbox_lock::with_batched_wakes;
 use raftline_engine::view::NodeView;
 use raftline_proto::ids::NodeId;
-use raftline_proto::peer::peer_frame::Frame;
 use raftline_proto::peer::peer_server::Peer;
 use raftline_proto::peer::peer_verdict::Verdict;
 use raftline_proto::peer::{
@@ -166,12 +165,13 @@ impl PeerService {
         (address, proof): (Option<SocketAddr>, PeerProof),
         mut frames: FrameReader,
     ) -> io::Result<mpsc::Receiver<PeerVerdict>> {
-        let first = timeout(limits::PEER_HANDSHAKE_TIMEOUT, frames.frame()).await??;
-        let is_late_probe =
-            matches!(&first.frame, Some(Frame::Hello(hello)) if self.shared.is_late_probe(hello));
-        let judged = match first.frame {
-            Some(Frame::Hello(hello)) => self.check_hello(hello, proof).await?,
-            Some(Frame::Batch(_)) | None => Err(Refusal {
+        let first = timeout(limits::PEER_HANDSHAKE_TIMEOUT, frames.hello()).await??;
+        let is_late_probe = first
+            .as_ref()
+            .is_some_and(|hello| self.shared.is_late_probe(hello));
+        let judged = match first {
+            Some(hello) => self.check_hello(hello, proof).await?,
+            None => Err(Refusal {
                 reason: RefusalReason::Malformed.into(),
                 is_removal: false,
                 message:
@@ -184,7 +184,7 @@ impl PeerService {
         let (sender, verdicts) = mpsc::channel(2);
         match judged {
             Ok(remote) => {
-                let welcome = Verdict::Welcome(self.shared.local.welcome(remote.protocol));
+                let welcome = Verdict::Welcome(self.shared.local.welcome());
                 drop(sender.try_send(PeerVerdict {
                     verdict: Some(welcome),
                 }));

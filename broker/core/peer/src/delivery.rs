@@ -1,18 +1,17 @@
 //! Decodes a peer's frames, acts on the messages for the whole broker, and sorts the others by shard.
 
 use crate::accept::PeerService;
-use crate::convert::{self, Impact, Inbound, Malformed};
+use crate::convert::{Impact, Inbound, Malformed};
 use crate::fixed_layout::{Endpoints, FixedBatch, MARKER};
-use crate::handshake::{FIXED_LAYOUT_VERSION, Remote};
-use crate::{limits, wire};
+use crate::handshake::Remote;
+use crate::limits;
 use bytes::Bytes;
 use raftline_common::log_limit::KeyedLogLimit;
 use raftline_engine::threads::handle::ShardFrame;
 use raftline_engine::threads::heartbeat::HeartbeatEvent;
 use raftline_executor::payload::Payload;
 use raftline_proto::entry::EntryInfo;
-use raftline_proto::ids::{GroupId, Incarnation};
-use raftline_proto::peer::peer_frame::Frame;
+use raftline_proto::ids::GroupId;
 use raftline_raft::types::{AckWanted, Message, Round};
 use raftline_shard::types::{Event, FailureCause, ReceivedEntries};
 use std::collections::BTreeMap;
@@ -53,12 +52,14 @@ impl<'a> Delivery<'a> {
 
     /// Decodes a frame, whose events [`Self::take_shard_frame`] then returns. Fails if the peer violates the protocol.
     pub(crate) fn decode(&mut self, frame: Bytes) -> Result<(), String> {
-        if self.remote.protocol >= FIXED_LAYOUT_VERSION && frame.starts_with(&MARKER) {
-            self.decode_fixed(frame)?;
-        } else {
-            self.decode_protobuf(frame)?;
+        if !frame.starts_with(&MARKER) {
+            return Err(
+                "expected Raft messages after the handshake, but received another type of message"
+                    .to_owned(),
+            );
         }
 
+        self.decode_batch(frame)?;
         self.attach_entries();
         if std::mem::take(&mut self.has_news) {
             self.service.view.changed();
@@ -81,35 +82,12 @@ impl<'a> Delivery<'a> {
         })
     }
 
-    fn decode_fixed(&mut self, frame: Bytes) -> Result<(), String> {
+    fn decode_batch(&mut self, frame: Bytes) -> Result<(), String> {
         let mut batch = FixedBatch::new(frame).map_err(|error| error.to_string())?;
         self.check_endpoints(batch.endpoints)?;
 
         while !batch.is_empty() {
             match batch.decode_next(&mut self.entries) {
-                Ok(inbound) => self.accept(inbound),
-                Err(malformed) => self.reject(&malformed)?,
-            }
-        }
-
-        Ok(())
-    }
-
-    fn decode_protobuf(&mut self, frame: Bytes) -> Result<(), String> {
-        let frame = wire::decode_protobuf(frame).map_err(|error| error.to_string())?;
-        let Some(Frame::Batch(batch)) = frame.frame else {
-            return Err(
-                "expected Raft messages after the handshake, but received another type of message"
-                    .to_owned(),
-            );
-        };
-        self.check_endpoints(Endpoints {
-            from: Incarnation(batch.from_incarnation),
-            to: Incarnation(batch.to_incarnation),
-        })?;
-
-        for message in batch.messages {
-            match convert::decode(message, &mut self.entries) {
                 Ok(inbound) => self.accept(inbound),
                 Err(malformed) => self.reject(&malformed)?,
             }

@@ -6,10 +6,10 @@ mod connection;
 pub use connection::error_chain;
 
 use super::bulk_routing::{self, BulkRouting};
-use super::handshake::{FIXED_LAYOUT_VERSION, Remote, SEVERAL_BULK_VERSION, is_removal};
+use super::handshake::Remote;
 use super::known::KnownPeer;
 use super::outbox::{ConnectionClass, PeerQueue};
-use super::{Rejection, SharedPeers, convert};
+use super::{Rejection, SharedPeers};
 use crate::fixed_layout::{self, Endpoints};
 use crate::limits;
 use crate::wire::SendBuffer;
@@ -21,9 +21,8 @@ use raftline_common::log_limit::KeyedLogLimit;
 use raftline_engine::threads::heartbeat::{HeartbeatEvent, HeartbeatSender};
 use raftline_executor::payload::PeerMessage;
 use raftline_proto::ids::NodeId;
-use raftline_proto::peer::peer_frame::Frame;
 use raftline_proto::peer::peer_verdict::Verdict;
-use raftline_proto::peer::{Batch, Hello, PeerFrame, PeerVerdict, Refusal, RefusalReason};
+use raftline_proto::peer::{Hello, PeerVerdict, Refusal, RefusalReason};
 use raftline_proto::time::Monotonic;
 use raftline_security::tls::Duplex;
 use std::collections::VecDeque;
@@ -93,7 +92,6 @@ enum AddressState {
     /// A process accepts connections, but sends no valid reply.
     Listener,
     /// The process at the address closed the connection, or replied in a protocol other than the one between brokers.
-    /// It may be an older broker.
     NoFrames,
     /// The TLS handshake failed, usually because this broker rejected the other's certificate.
     TlsFailure,
@@ -105,8 +103,6 @@ enum AddressState {
     Silent,
     /// A broker sent a kind of reply that this version does not know.
     UnknownReply,
-    /// A broker of the first release, which cannot take part in a rolling upgrade.
-    FirstRelease,
 }
 
 impl LinkFailure {
@@ -269,7 +265,7 @@ impl Dialler {
         self.logged = KeyedLogLimit::new(limits::PEER_LOG_INTERVAL);
         self.reach = Reach::Reached;
         tracing::info!(
-            peer = %self.peer, address = %self.address, incarnation = %control.remote.incarnation, boot = %control.remote.boot, protocol = control.remote.protocol,
+            peer = %self.peer, address = %self.address, incarnation = %control.remote.incarnation, boot = %control.remote.boot,
             transport = %"Frames", bulk_connections = routing.connections,
             "connected to broker {}", self.peer
         );
@@ -299,13 +295,8 @@ impl Dialler {
         )
     }
 
-    /// Opens the bulk connections after the first, whose handshake identified the peer as `remote`. Opens none to an
-    /// older broker.
+    /// Opens the bulk connections after the first, whose handshake identified the peer as `remote`.
     async fn further_links(&self, remote: Remote) -> Result<Vec<Link>, LinkFailure> {
-        if remote.protocol < SEVERAL_BULK_VERSION {
-            return Ok(Vec::new());
-        }
-
         let threads = Handle::current().metrics().num_workers();
         let count = bulk_routing::connection_count(threads, self.shared.known.all().len());
         let mut opening = Vec::new();
@@ -444,7 +435,7 @@ impl Dialler {
 
             let rejection = Rejection {
                 message: refusal.message.clone(),
-                is_removal: is_removal(refusal, identity.node()),
+                is_removal: refusal.is_removal,
                 is_old_copy: refusal.reason() == RefusalReason::OldCopy,
             };
             if rejection.is_old_copy {
@@ -481,7 +472,6 @@ impl Dialler {
                     AddressState::TlsFailure | AddressState::CertificateRejected => {
                         "both brokers' TLS certificates"
                     }
-                    AddressState::FirstRelease => "its version",
                     AddressState::Nothing => "its address and the network",
                     AddressState::ClosedPort => "that it is running",
                     AddressState::NoTls => {
@@ -625,9 +615,7 @@ impl Frames {
         context: &mut Context<'_>,
     ) -> Poll<bool> {
         if let Some(hello) = self.hello.take() {
-            outgoing.push_frame(PeerFrame {
-                frame: Some(Frame::Hello(hello)),
-            });
+            outgoing.push_hello(hello);
             return Poll::Ready(true);
         }
 
@@ -644,28 +632,13 @@ impl Frames {
             from: local.identity.incarnation(),
             to: remote.incarnation,
         };
-        if remote.protocol >= FIXED_LAYOUT_VERSION {
-            fixed_layout::encode(
-                self.batch.make_contiguous(),
-                endpoints,
-                local.boot,
-                outgoing,
-            );
-            self.batch.clear();
-        } else {
-            let messages = self
-                .batch
-                .drain(..)
-                .map(|message| convert::encode(message, local.boot));
-            let batch = Batch {
-                from_incarnation: endpoints.from.0,
-                to_incarnation: endpoints.to.0,
-                messages: messages.collect(),
-            };
-            outgoing.push_frame(PeerFrame {
-                frame: Some(Frame::Batch(batch)),
-            });
-        }
+        fixed_layout::encode(
+            self.batch.make_contiguous(),
+            endpoints,
+            local.boot,
+            outgoing,
+        );
+        self.batch.clear();
 
         Poll::Ready(true)
     }

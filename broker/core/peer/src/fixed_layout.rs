@@ -152,18 +152,24 @@ pub(crate) fn encode(
     };
     let capacity =
         wire::SIZE_BYTES + START_BYTES + messages.iter().map(copied_bytes).sum::<usize>();
-    let mut frame = FrameParts {
-        copied: BytesMut::with_capacity(capacity),
-        shared: Vec::new(),
-    };
-
-    frame.copied.put_u32_le(0);
-    frame.copied.extend_from_slice(&MARKER);
-    frame.copied.put_u64_le(endpoints.from.0);
-    frame.copied.put_u64_le(endpoints.to.0);
+    let mut frame = FrameParts::new(endpoints, capacity);
 
     for message in messages {
         frame.push_message(message, boot);
+    }
+    frame.finish(outgoing);
+}
+
+/// Adds one frame with arbitrary protobuf messages to `outgoing`, as a faulty peer might.
+#[cfg(test)]
+pub(crate) fn encode_protobuf(
+    messages: Vec<pb::GroupMessage>,
+    endpoints: Endpoints,
+    outgoing: &mut SendBuffer,
+) {
+    let mut frame = FrameParts::new(endpoints, 0);
+    for message in messages {
+        frame.push_protobuf(message);
     }
     frame.finish(outgoing);
 }
@@ -176,6 +182,19 @@ struct FrameParts {
 }
 
 impl FrameParts {
+    fn new(endpoints: Endpoints, capacity: usize) -> Self {
+        let mut copied = BytesMut::with_capacity(capacity);
+        copied.put_u32_le(0);
+        copied.extend_from_slice(&MARKER);
+        copied.put_u64_le(endpoints.from.0);
+        copied.put_u64_le(endpoints.to.0);
+
+        Self {
+            copied,
+            shared: Vec::new(),
+        }
+    }
+
     fn push_message(&mut self, message: &PeerMessage, boot: BootId) {
         let group = message.group;
         if let PeerBody::Raft {
@@ -197,7 +216,11 @@ impl FrameParts {
             return;
         }
 
-        let mut converted = convert::encode(message.clone(), boot);
+        self.push_protobuf(convert::encode(message.clone(), boot));
+    }
+
+    fn push_protobuf(&mut self, mut converted: pb::GroupMessage) {
+        let group = GroupId(converted.group);
         let entries = wire::entries_of(&mut converted)
             .map(std::mem::take)
             .unwrap_or_default();

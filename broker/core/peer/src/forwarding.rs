@@ -7,12 +7,10 @@ use crate::machine_stream::{self, MachineStream};
 use futures_util::future::BoxFuture;
 use raftline_config::security::PeerConnector;
 use raftline_coordinators::consumer_groups::types::{
-    Answer, GroupError, GroupListing, GroupRequest, GroupType, ListGroups,
+    Answer, GroupError, GroupListing, GroupRequest, ListGroups,
 };
 use raftline_engine::threads::controller::Refused;
 use raftline_executor::readmission::ReplicaTerms;
-use raftline_proto::api::ListConsumerGroupsRequest;
-use raftline_proto::api::broker_client::BrokerClient;
 use raftline_proto::ids::{EntryId, GroupId, Index, Membership, NodeId, Offset, Term};
 use raftline_proto::limits::MESSAGE_BYTES_MAX;
 use raftline_proto::metadata::BrokerRecord;
@@ -26,7 +24,6 @@ use raftline_shard::config::Joined;
 use raftline_shard::types::{ControllerCommand, ControllerReply};
 use std::collections::BTreeSet;
 use std::time::Duration;
-use tonic::metadata::MetadataValue;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Status};
 
@@ -249,19 +246,14 @@ impl RemoteBroker {
             let ListGroups { states, types } = list;
             let request = pb::ListConsumerGroupsRequest {
                 cluster_name,
-                states: states.clone(),
-                types: types.clone(),
+                states,
+                types,
             };
 
-            let reply = match client(channel.clone())
+            let reply = client(channel)
                 .list_consumer_groups(timed(request))
-                .await
-            {
-                Err(status) if status.code() == Code::Unimplemented => {
-                    return list_groups_of_older(channel, ListGroups { states, types }).await;
-                }
-                reply => reply?.into_inner(),
-            };
+                .await?
+                .into_inner();
 
             let groups = reply
                 .groups
@@ -446,57 +438,7 @@ impl RemoteBroker {
     }
 }
 
-/// Returns true if a broker of the first release answers at `address`. That release has neither TLS nor the `Forwarding` service.
-pub async fn runs_first_release(address: &str, cluster_name: String) -> bool {
-    let ask = async {
-        let broker = RemoteBroker::connect(&PeerConnector::default(), address, cluster_name)
-            .await
-            .ok()?;
-        broker.read_ends(&[]).await.err()
-    };
-    let refusal = tokio::time::timeout(CONNECT_TIMEOUT, ask).await;
-    refusal.is_ok_and(|status| status.is_some_and(|status| status.code() == Code::Unimplemented))
-}
-
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// Lists the consumer groups of an older broker that lacks the forwarding call, during an upgrade. Uses the public API,
-/// with a header that stops that broker from querying other brokers.
-async fn list_groups_of_older(
-    broker: Channel,
-    list: ListGroups,
-) -> Result<CoordinatedGroups, Status> {
-    let ListGroups { states, types } = list;
-    let mut request = timed(ListConsumerGroupsRequest { states, types });
-    request
-        .metadata_mut()
-        .insert(FORWARDED_HEADER, MetadataValue::from_static("1"));
-
-    let mut client = BrokerClient::new(broker).max_decoding_message_size(MESSAGE_BYTES_MAX);
-    let reply = client.list_consumer_groups(request).await?.into_inner();
-    let groups = reply.groups.into_iter().map(|group| GroupListing {
-        group: group.group,
-        protocol_type: group.protocol_type,
-        state: group.state,
-        members: 0,
-        group_type: if group.r#type == GroupType::Consumer.name() {
-            GroupType::Consumer
-        } else {
-            GroupType::Classic
-        },
-    });
-
-    Ok(CoordinatedGroups {
-        groups: groups.collect(),
-        partitions: reply.partitions,
-    })
-}
-
-/// The header of a public API request that another broker forwarded. The receiver answers it from its own state.
-pub const FORWARDED_HEADER: &str = "raftline-passed-on";
-
-/// The header that accompanies [`FORWARDED_HEADER`] with the original client's host.
-pub const CLIENT_HOST: &str = "raftline-client-host";
 
 /// Converts the outcome of a leadership transfer request to its reply.
 pub fn encode_transfer_outcome(done: TransferOutcome) -> pb::TransferLeadershipReply {

@@ -10,17 +10,10 @@ use raftline_proto::ids::{BootId, ClusterId, Incarnation, NodeId};
 use raftline_proto::peer::{Hello, Refusal, RefusalReason, Welcome};
 use raftline_proto::released_texts;
 use raftline_shard::limits::FEATURE_LEVEL_MAX;
-use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-/// The versions of the protocol in `peer.proto` that this broker supports. Two brokers use the newest common version.
-const PROTOCOL_VERSIONS: RangeInclusive<u32> = 6..=SEVERAL_BULK_VERSION;
-
-/// The protocol version from which batches of messages have a fixed layout.
-pub(crate) const FIXED_LAYOUT_VERSION: u32 = 7;
-
-/// The protocol version from which a broker accepts several bulk connections from one peer.
-pub(crate) const SEVERAL_BULK_VERSION: u32 = 8;
+/// The version of the protocol in `peer.proto`. A hello names a range, so that a later release can offer a second one.
+pub(crate) const PROTOCOL_VERSION: u32 = 8;
 
 /// This node's side of a handshake.
 #[derive(Clone, Debug)]
@@ -37,8 +30,6 @@ pub(crate) struct Remote {
     pub(crate) node: NodeId,
     pub(crate) incarnation: Incarnation,
     pub(crate) boot: BootId,
-    /// The negotiated protocol version.
-    pub(crate) protocol: u32,
 }
 
 impl Local {
@@ -46,8 +37,8 @@ impl Local {
     pub(crate) fn hello(&self, to: NodeId) -> Hello {
         let start = self.identity.start(self.boot);
         Hello {
-            protocol_version: *PROTOCOL_VERSIONS.start(),
-            protocol_version_max: *PROTOCOL_VERSIONS.end(),
+            protocol_version: PROTOCOL_VERSION,
+            protocol_version_max: PROTOCOL_VERSION,
             feature_level_max: FEATURE_LEVEL_MAX,
             cluster_name: self.identity.cluster_name(),
             cluster_id: cluster_bytes(self.identity.cluster_id()),
@@ -61,8 +52,8 @@ impl Local {
         }
     }
 
-    /// Builds the reply to an accepted caller, with the negotiated protocol version.
-    pub(crate) fn welcome(&self, protocol_version: u32) -> Welcome {
+    /// Builds the reply to an accepted caller.
+    pub(crate) fn welcome(&self) -> Welcome {
         let start = self.identity.start(self.boot);
         Welcome {
             node: self.identity.node().0,
@@ -71,7 +62,7 @@ impl Local {
             cluster_id: cluster_bytes(self.identity.cluster_id()),
             starts: start.number,
             recorded: start.recorded,
-            protocol_version,
+            protocol_version: PROTOCOL_VERSION,
             feature_level_max: FEATURE_LEVEL_MAX,
         }
     }
@@ -79,19 +70,17 @@ impl Local {
     /// Checks a caller's handshake request. If the caller is new or has restarted, blocks until its data directory id
     /// and startup counters are saved durably.
     pub(crate) fn check_hello(&self, hello: &Hello) -> Result<Remote, Refusal> {
-        let theirs =
-            hello.protocol_version..=hello.protocol_version_max.max(hello.protocol_version);
-        let Some(protocol) = negotiate_version(&theirs) else {
+        if !(hello.protocol_version..=hello.protocol_version_max).contains(&PROTOCOL_VERSION) {
             let text = format!(
-                "broker {} speaks protocol version {}, but broker {} speaks {}. Run the same version of \
-                 Raftline on both",
+                "broker {} speaks protocol versions {} to {}, but broker {} speaks {PROTOCOL_VERSION}. Run the \
+                 same version of Raftline on both",
                 hello.from_node,
-                format_versions(&theirs),
+                hello.protocol_version,
+                hello.protocol_version_max.max(hello.protocol_version),
                 self.identity.node(),
-                format_versions(&PROTOCOL_VERSIONS)
             );
             return Err(self.refusal(RefusalReason::ProtocolVersion, hello, text));
-        };
+        }
 
         self.check_cluster(hello)?;
         if let Some(text) =
@@ -101,13 +90,11 @@ impl Local {
         }
 
         self.check_receiver(hello)?;
-        self.check_sender(hello, protocol)
+        self.check_sender(hello)
     }
 
     /// Returns an error message if the node does not support the cluster's feature level.
-    fn feature_level_error(&self, node: NodeId, feature_level_max: u32) -> Option<String> {
-        // Versions that report no level support level 1.
-        let known = feature_level_max.max(1);
+    fn feature_level_error(&self, node: NodeId, known: u32) -> Option<String> {
         let level = self.identity.feature_level();
         (known < level).then(|| {
             format!(
@@ -181,7 +168,7 @@ impl Local {
         Ok(())
     }
 
-    fn check_sender(&self, hello: &Hello, protocol: u32) -> Result<Remote, Refusal> {
+    fn check_sender(&self, hello: &Hello) -> Result<Remote, Refusal> {
         let from = NodeId(hello.from_node);
         let found = Incarnation(hello.from_incarnation);
         if from == self.identity.node() {
@@ -248,7 +235,6 @@ impl Local {
             node: from,
             incarnation: found,
             boot,
-            protocol,
         })
     }
 
@@ -329,16 +315,11 @@ impl Local {
             return Err(text);
         }
 
-        let protocol = match welcome.protocol_version {
-            // An older broker reports no version, and supports only the oldest one.
-            0 => *PROTOCOL_VERSIONS.start(),
-            told => told,
-        };
-        if !PROTOCOL_VERSIONS.contains(&protocol) {
-            let ours = format_versions(&PROTOCOL_VERSIONS);
+        if welcome.protocol_version != PROTOCOL_VERSION {
             return Err(format!(
-                "broker {node} chose protocol version {protocol}, but this broker supports {ours}. Run the \
-                 same version of Raftline on both brokers"
+                "broker {node} chose protocol version {}, but this broker supports {PROTOCOL_VERSION}. Run the \
+                 same version of Raftline on both brokers",
+                welcome.protocol_version
             ));
         }
 
@@ -367,24 +348,7 @@ impl Local {
             node,
             incarnation: found,
             boot,
-            protocol,
         })
-    }
-}
-
-/// Returns the newest protocol version that both brokers support.
-fn negotiate_version(theirs: &RangeInclusive<u32>) -> Option<u32> {
-    let newest = *theirs.end().min(PROTOCOL_VERSIONS.end());
-    (theirs.contains(&newest) && PROTOCOL_VERSIONS.contains(&newest)).then_some(newest)
-}
-
-fn format_versions(versions: &RangeInclusive<u32>) -> String {
-    let oldest = versions.start();
-    let newest = versions.end();
-    if oldest == newest {
-        newest.to_string()
-    } else {
-        format!("{oldest} to {newest}")
     }
 }
 
@@ -396,11 +360,6 @@ pub(crate) fn removed_disk(node: NodeId, disk: Incarnation) -> String {
          empty data directory and --join. Keep the old directory if it has the last copy of any \
          records: `raftline cluster restore` can read them"
     )
-}
-
-/// Returns whether a peer of any release refuses `node` because it was removed from the cluster.
-pub(crate) fn is_removal(refusal: &Refusal, node: NodeId) -> bool {
-    refusal.is_removal || released_texts::reports_removal(&refusal.message, node)
 }
 
 fn other_disk(node: NodeId, known: Incarnation, found: Incarnation) -> String {
@@ -499,20 +458,16 @@ mod tests {
         assert_eq!(hello.to_incarnation, 0);
 
         let met = one.check_hello(&hello).unwrap();
-        let protocol = *PROTOCOL_VERSIONS.end();
         assert_eq!(
             met,
             Remote {
                 node: NodeId(2),
                 incarnation: Incarnation(0xa2),
                 boot: BootId(2),
-                protocol
             }
         );
 
-        let met = two
-            .check_welcome(NodeId(1), &one.welcome(met.protocol))
-            .unwrap();
+        let met = two.check_welcome(NodeId(1), &one.welcome()).unwrap();
         assert_eq!(met.incarnation, Incarnation(0xa1));
         assert_eq!(two.hello(NodeId(1)).to_incarnation, 0xa1);
         assert_eq!(one.identity.peer(NodeId(2)), Some(Incarnation(0xa2)));
@@ -520,16 +475,13 @@ mod tests {
 
     #[test]
     fn refusals_name_both_sides_and_the_remedy() {
-        let newest = *PROTOCOL_VERSIONS.end();
-        let (reason, text) = refusal(|hello| hello.protocol_version = newest + 1);
+        let (reason, text) = refusal(|hello| {
+            hello.protocol_version = 6;
+            hello.protocol_version_max = 7;
+        });
         assert_eq!(reason, RefusalReason::ProtocolVersion);
-
-        let versions = [
-            format!("speaks protocol version {},", newest + 1),
-            format!("speaks {} to {newest}", PROTOCOL_VERSIONS.start()),
-        ];
         assert!(
-            versions.iter().all(|version| text.contains(version)),
+            text.contains("versions 6 to 7, but broker 1 speaks 8"),
             "{text}"
         );
 
@@ -573,36 +525,21 @@ mod tests {
     }
 
     #[test]
-    fn brokers_negotiate_the_newest_common_version() {
-        let oldest = *PROTOCOL_VERSIONS.start();
-        let newest = *PROTOCOL_VERSIONS.end();
-        assert_eq!(negotiate_version(&(oldest..=newest + 3)), Some(newest));
-        assert_eq!(negotiate_version(&(oldest - 1..=oldest)), Some(oldest));
-        assert_eq!(negotiate_version(&(oldest - 2..=oldest - 1)), None);
-        assert_eq!(negotiate_version(&(newest + 1..=newest + 2)), None);
-
+    fn a_peer_may_offer_other_protocol_versions_but_not_choose_one() {
         let (_one, one) = local(1, "c", 0xa1);
         let (_two, two) = local(2, "c", 0xa2);
 
-        // Simulate a version that predates these fields.
         let hello = Hello {
-            protocol_version_max: 0,
-            feature_level_max: 0,
+            protocol_version: PROTOCOL_VERSION - 2,
+            protocol_version_max: PROTOCOL_VERSION + 1,
             ..two.hello(NodeId(1))
         };
-        assert_eq!(one.check_hello(&hello).unwrap().protocol, oldest);
+        one.check_hello(&hello).unwrap();
 
         let welcome = Welcome {
-            protocol_version: 0,
-            feature_level_max: 0,
-            ..one.welcome(newest)
+            protocol_version: PROTOCOL_VERSION + 1,
+            ..one.welcome()
         };
-        assert_eq!(
-            two.check_welcome(NodeId(1), &welcome).unwrap().protocol,
-            oldest
-        );
-
-        let welcome = one.welcome(newest + 1);
         assert!(
             two.check_welcome(NodeId(1), &welcome)
                 .unwrap_err()
@@ -611,26 +548,27 @@ mod tests {
     }
 
     #[test]
-    fn a_peer_below_the_clusters_feature_level_is_rejected() {
+    fn a_peer_below_the_floor_or_the_clusters_feature_level_is_rejected() {
         let (_one, one) = local(1, "c", 0xa1);
         let (_two, two) = local(2, "c", 0xa2);
-        let hello = Hello {
-            feature_level_max: 0,
+        let hello = |feature_level_max| Hello {
+            feature_level_max,
             ..two.hello(NodeId(1))
         };
-        one.check_hello(&hello).unwrap();
-        one.identity.save_feature_level(2).unwrap();
+        one.check_hello(&hello(16)).unwrap_err();
+        one.check_hello(&hello(17)).unwrap();
+        one.identity.save_cluster(ClusterId(1), 18).unwrap();
 
-        let refusal = one.check_hello(&hello).unwrap_err();
+        let refusal = one.check_hello(&hello(17)).unwrap_err();
         assert_eq!(refusal.reason(), RefusalReason::ProtocolVersion);
 
         let told = "broker 2 is too old for the features that this cluster uses (it supports feature levels \
-                    up to 1, but this cluster is at 2)";
+                    up to 17, but this cluster is at 18)";
         assert!(refusal.message.contains(told), "{}", refusal.message);
 
         let welcome = Welcome {
-            feature_level_max: 1,
-            ..two.welcome(6)
+            feature_level_max: 17,
+            ..two.welcome()
         };
         assert!(
             one.check_welcome(NodeId(2), &welcome)
@@ -638,7 +576,7 @@ mod tests {
                 .contains(told)
         );
 
-        one.check_hello(&two.hello(NodeId(1))).unwrap();
+        one.check_hello(&hello(18)).unwrap();
     }
 
     #[test]
@@ -660,23 +598,6 @@ mod tests {
     }
 
     #[test]
-    fn a_removal_is_recognised_by_its_flag_or_by_a_released_text() {
-        let sent_by_0887b714 = "node 4 was removed from the cluster with its disk a4";
-        for (flag, message, expected) in [
-            (true, "any wording", true),
-            (false, sent_by_0887b714, true),
-            (false, "any wording", false),
-        ] {
-            let refusal = Refusal {
-                reason: RefusalReason::OldCopy.into(),
-                message: message.to_owned(),
-                is_removal: flag,
-            };
-            assert_eq!(is_removal(&refusal, NodeId(4)), expected, "{message}");
-        }
-    }
-
-    #[test]
     fn an_emptied_disk_cannot_reuse_its_node_id() {
         let (_one, one) = local(1, "c", 0xa1);
         let (_two, two) = local(2, "c", 0xa2);
@@ -693,7 +614,7 @@ mod tests {
         );
 
         let text = one
-            .check_welcome(NodeId(2), &emptied.welcome(6))
+            .check_welcome(NodeId(2), &emptied.welcome())
             .unwrap_err();
         assert!(text.contains("emptied or swapped"), "{text}");
     }
@@ -742,7 +663,7 @@ mod tests {
 
         let welcome = Welcome {
             starts: 1,
-            ..next.welcome(6)
+            ..next.welcome()
         };
         assert!(
             one.check_welcome(NodeId(2), &welcome)
@@ -788,7 +709,7 @@ mod tests {
             "{text}"
         );
         assert!(
-            one.check_welcome(NodeId(2), &back.welcome(6))
+            one.check_welcome(NodeId(2), &back.welcome())
                 .unwrap_err()
                 .contains("went back from 812")
         );
@@ -801,21 +722,21 @@ mod tests {
     fn clusters_with_the_same_name_are_distinguished_by_id() {
         let (_one, one) = local(1, "c", 0xa1);
         let (_two, two) = local(2, "c", 0xa2);
-        one.identity.save_cluster_id(ClusterId(0x11)).unwrap();
+        one.identity.save_cluster(ClusterId(0x11), 18).unwrap();
         one.check_hello(&two.hello(NodeId(1))).unwrap();
-        two.identity.save_cluster_id(ClusterId(0x22)).unwrap();
+        two.identity.save_cluster(ClusterId(0x22), 18).unwrap();
 
         let refusal = one.check_hello(&two.hello(NodeId(1))).unwrap_err();
         assert_eq!(refusal.reason(), RefusalReason::OtherCluster);
         assert!(refusal.message.contains("00000022") && refusal.message.contains("00000011"));
 
-        let text = two.check_welcome(NodeId(1), &one.welcome(6)).unwrap_err();
+        let text = two.check_welcome(NodeId(1), &one.welcome()).unwrap_err();
         assert!(
             text.contains("00000022") && text.contains("00000011"),
             "{text}"
         );
 
-        let text = two.check_welcome(NodeId(3), &one.welcome(6)).unwrap_err();
+        let text = two.check_welcome(NodeId(3), &one.welcome()).unwrap_err();
         assert!(
             text.contains("reach broker 3, but broker 1 answers"),
             "{text}"

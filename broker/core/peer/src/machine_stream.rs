@@ -36,17 +36,9 @@ impl CallKind {
     /// A command to the controller, from feature level 18. See [`crate::controller_requests::encode_call`].
     pub const CONTROLLER: Self = Self(5);
 
-    /// Returns the kind of a received call. Brokers below feature level 16 send and read only the flags.
+    /// Returns the kind of a received call.
     pub const fn of(call: &Call) -> Self {
-        if call.is_transactional {
-            Self::TRANSACTION
-        } else if call.is_share {
-            Self::SHARE
-        } else if call.is_redis {
-            Self::REDIS
-        } else {
-            Self(call.kind)
-        }
+        Self(call.kind)
     }
 }
 
@@ -99,16 +91,10 @@ impl MachineStream {
         (kind, request): (CallKind, Bytes),
     ) -> Result<Bytes, Unanswered> {
         let (sender, reply) = oneshot::channel();
-        let is_transactional = kind == CallKind::TRANSACTION;
-        let is_redis = kind == CallKind::REDIS;
-        let is_share = kind == CallKind::SHARE;
         let call = Call {
             id: 0,
             group: group.0,
             request,
-            is_transactional,
-            is_redis,
-            is_share,
             kind: kind.0,
         };
 

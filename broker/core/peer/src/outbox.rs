@@ -29,7 +29,7 @@ pub(crate) enum ConnectionClass {
 }
 
 impl ConnectionClass {
-    /// The bulk connection that brokers of every protocol version open.
+    /// The bulk connection that every broker opens.
     pub(crate) const FIRST_BULK: Self = Self::Bulk(0);
 
     /// Returns how long a connection of this kind may be silent. The timeout is longer on the connection for log

@@ -3,6 +3,7 @@
 mod bulk_connections;
 
 use super::*;
+use crate::fixed_layout::{self, Endpoints};
 use bytes::Bytes;
 use raftline_engine::threads::handle::Submission;
 use raftline_engine::threads::heartbeat::{self, HeartbeatEvent, HeartbeatSender};
@@ -11,10 +12,9 @@ use raftline_engine::view::NodeView;
 use raftline_executor::payload::{Payload, PeerBody, PeerMessage, PeerSender, SendOutcome};
 use raftline_proto::entry::{EntryBody, EntryInfo};
 use raftline_proto::ids::{EntryId, GroupId, Incarnation, Index, Offset, Term};
-use raftline_proto::peer::peer_frame::Frame;
 use raftline_proto::peer::peer_server::PeerServer;
 use raftline_proto::peer::peer_verdict::Verdict;
-use raftline_proto::peer::{self as pb, PeerFrame, RefusalReason};
+use raftline_proto::peer::{self as pb, RefusalReason};
 use raftline_raft::types::{AckWanted, Message, Round};
 use raftline_shard::heartbeat::HeartbeatPayload;
 use raftline_shard::types::Event;
@@ -460,15 +460,6 @@ async fn reports_the_reason_of_a_peer_without_frames(status: tonic::Status, reas
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_peer_of_the_first_release_is_recognised() {
-    reports_the_reason_of_a_peer_without_frames(
-        tonic::Status::unimplemented(""),
-        "the first release",
-    )
-    .await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_denied_broker_reports_the_peers_reason() {
     reports_the_reason_of_a_peer_without_frames(
         tonic::Status::permission_denied("not you"),
@@ -600,7 +591,7 @@ async fn a_rejected_entry_affects_only_its_group() {
     let identity = Identity::claim(directory.path(), NodeId(2), "c", Incarnation(0xa2)).unwrap();
     let caller = Peers::new(Arc::new(identity), BootId(5), &addresses);
     let disk = one.peers.shared.local.identity.incarnation();
-    let hello = Frame::Hello(caller.shared.local.hello(NodeId(1)));
+    let hello = caller.shared.local.hello(NodeId(1));
     let mut stream = Caller::call(&addresses, hello).await;
     assert!(matches!(stream.verdict().await, Verdict::Welcome(_)));
 
@@ -616,16 +607,16 @@ async fn a_rejected_entry_affects_only_its_group() {
     let crc = crc32fast::hash(&newer[4..]);
     newer[..4].copy_from_slice(&crc.to_le_bytes());
 
-    let batch = pb::Batch {
-        from_incarnation: 0xa2,
-        to_incarnation: disk.0,
-        messages: vec![
-            message(7, damaged.into()),
-            message(8, newer.into()),
-            message(9, entry(9, 5)),
-        ],
+    let endpoints = Endpoints {
+        from: Incarnation(0xa2),
+        to: disk,
     };
-    stream.send(Frame::Batch(batch)).await;
+    let messages = vec![
+        message(7, damaged.into()),
+        message(8, newer.into()),
+        message(9, entry(9, 5)),
+    ];
+    stream.send(endpoints, messages).await;
 
     let failed = one
         .event(|event| {
@@ -669,13 +660,18 @@ struct Caller {
 }
 
 impl Caller {
-    async fn call(addresses: &Addresses, first: Frame) -> Self {
-        Self::call_as(outbox::ConnectionClass::FIRST_BULK, addresses, first).await
+    async fn call(addresses: &Addresses, hello: pb::Hello) -> Self {
+        Self::call_as(outbox::ConnectionClass::FIRST_BULK, addresses, hello).await
     }
 
-    async fn call_as(class: outbox::ConnectionClass, addresses: &Addresses, first: Frame) -> Self {
+    async fn call_as(
+        class: outbox::ConnectionClass,
+        addresses: &Addresses,
+        hello: pb::Hello,
+    ) -> Self {
         let mut caller = Self::connect(class, addresses).await;
-        caller.send(first).await;
+        caller.outgoing.push_hello(hello);
+        caller.flush().await;
         caller.reader.preface().await.unwrap();
         caller
     }
@@ -693,8 +689,8 @@ impl Caller {
         }
     }
 
-    async fn send(&mut self, frame: Frame) {
-        self.outgoing.push_frame(PeerFrame { frame: Some(frame) });
+    async fn send(&mut self, endpoints: Endpoints, messages: Vec<pb::GroupMessage>) {
+        fixed_layout::encode_protobuf(messages, endpoints, &mut self.outgoing);
         self.flush().await;
     }
 
@@ -713,8 +709,8 @@ impl Caller {
             .unwrap()
     }
 
-    async fn malformed(&mut self, batch: pb::Batch) -> String {
-        self.send(Frame::Batch(batch)).await;
+    async fn malformed(&mut self, endpoints: Endpoints, messages: Vec<pb::GroupMessage>) -> String {
+        self.send(endpoints, messages).await;
         match self.verdict().await {
             Verdict::Refusal(refusal) => {
                 assert_eq!(refusal.reason(), RefusalReason::Malformed);
@@ -734,18 +730,18 @@ async fn protocol_violations_close_only_the_offending_connection() {
     let directory = tempfile::tempdir().unwrap();
     let identity = Identity::claim(directory.path(), NodeId(2), "c", Incarnation(0xa2)).unwrap();
     let caller = Peers::new(Arc::new(identity), BootId(5), &addresses);
-    let hello = || Frame::Hello(caller.shared.local.hello(NodeId(1)));
+    let hello = || caller.shared.local.hello(NodeId(1));
     let disk = one.peers.shared.local.identity.incarnation();
-    let batch = |message| pb::Batch {
-        from_incarnation: 0xa2,
-        to_incarnation: disk.0,
-        messages: vec![pb::GroupMessage { group: 7, message }],
+    let endpoints = Endpoints {
+        from: Incarnation(0xa2),
+        to: disk,
     };
+    let batch = |message| vec![pb::GroupMessage { group: 7, message }];
 
-    let verdict = Caller::call(&addresses, Frame::Batch(batch(None)))
-        .await
-        .verdict()
-        .await;
+    let mut stream = Caller::connect(outbox::ConnectionClass::FIRST_BULK, &addresses).await;
+    stream.send(endpoints, batch(None)).await;
+    stream.reader.preface().await.unwrap();
+    let verdict = stream.verdict().await;
     assert!(
         matches!(&verdict, Verdict::Refusal(refusal) if refusal.message.contains("did not identify itself")),
         "{verdict:?}"
@@ -754,17 +750,17 @@ async fn protocol_violations_close_only_the_offending_connection() {
     let mut stream = Caller::call(&addresses, hello()).await;
     assert!(matches!(stream.verdict().await, Verdict::Welcome(_)));
 
-    let text = stream.malformed(batch(None)).await;
+    let text = stream.malformed(endpoints, batch(None)).await;
     assert!(text.contains("without a body"), "{text}");
 
     let mut stream = Caller::call(&addresses, hello()).await;
     assert!(matches!(stream.verdict().await, Verdict::Welcome(_)));
 
-    let stale = pb::Batch {
-        from_incarnation: 0xbb,
-        ..batch(None)
+    let stale = Endpoints {
+        from: Incarnation(0xbb),
+        ..endpoints
     };
-    let text = stream.malformed(stale).await;
+    let text = stream.malformed(stale, batch(None)).await;
     assert!(
         text.contains("00000000000000bb") && text.contains("00000000000000a2"),
         "{text}"
@@ -774,7 +770,7 @@ async fn protocol_violations_close_only_the_offending_connection() {
     assert!(matches!(stream.verdict().await, Verdict::Welcome(_)));
 
     let body = convert::encode(append(7, vec![entry(7, 5)]), BootId(5)).message;
-    stream.send(Frame::Batch(batch(body))).await;
+    stream.send(endpoints, batch(body)).await;
     one.event(|told| {
         matches!(
             told,

@@ -1,5 +1,5 @@
-//! The framing of peer connections (docs/decisions/0029). A frame has the layout of `fixed_layout.rs`, or is a message
-//! of `peer.proto` followed by its entries. Works on any byte stream.
+//! The framing of peer connections (docs/decisions/0029). A frame is a batch in the layout of `fixed_layout.rs`, or
+//! a handshake message of `peer.proto`. Works on any byte stream.
 
 use super::outbox::ConnectionClass;
 use crate::limits;
@@ -7,8 +7,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use prost::Message;
 use raftline_proto::limits::MESSAGE_BYTES_MAX;
 use raftline_proto::peer::group_message::Message as Body;
-use raftline_proto::peer::peer_frame::Frame;
-use raftline_proto::peer::{GroupMessage, PeerFrame, PeerVerdict};
+use raftline_proto::peer::{GroupMessage, Hello, PeerFrame, PeerVerdict};
 use smallvec::SmallVec;
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
@@ -68,42 +67,21 @@ impl SendBuffer {
     }
 
     pub(crate) fn push_verdict(&mut self, verdict: &PeerVerdict) {
-        self.push(verdict, Vec::new());
+        self.push(verdict);
     }
 
-    pub(crate) fn push_frame(&mut self, mut frame: PeerFrame) {
-        let all = (0..).zip(messages_of(&mut frame));
-        let taken = all
-            .filter_map(|(number, message)| Some((number, std::mem::take(entries_of(message)?))));
-        let entries = taken.filter(|(_, entries)| !entries.is_empty()).collect();
-        self.push(&frame, entries);
+    pub(crate) fn push_hello(&mut self, hello: Hello) {
+        self.push(&PeerFrame { hello: Some(hello) });
     }
 
-    fn push(&mut self, head: &impl Message, entries: Vec<(u32, Bytes)>) {
-        let head_bytes = head.encoded_len();
-        let sizes = || entries.iter().map(|(_, entries)| entries.len());
-        let listed = SIZE_BYTES + head_bytes + 2 * SIZE_BYTES * entries.len();
-        let copied: usize = sizes().filter(|bytes| *bytes <= COPIED_BYTES_MAX).sum();
-        let mut small = BytesMut::with_capacity(SIZE_BYTES + listed + copied);
-        put_size(&mut small, listed + sizes().sum::<usize>());
-        put_size(&mut small, head_bytes);
+    fn push(&mut self, message: &impl Message) {
+        let encoded = message.encode_to_vec();
+        let mut frame = BytesMut::with_capacity(2 * SIZE_BYTES + encoded.len());
+        put_size(&mut frame, SIZE_BYTES + encoded.len());
+        put_size(&mut frame, encoded.len());
+        frame.extend_from_slice(&encoded);
 
-        // Encode into a slice: prost writes one byte at a time, and `BytesMut` would call `memcpy` for each.
-        small.put_bytes(0, head_bytes);
-        head.encode(&mut &mut small[2 * SIZE_BYTES..])
-            .expect("it is as long as it says");
-
-        for (number, entries) in entries {
-            small.put_u32_le(number);
-            put_size(&mut small, entries.len());
-            if entries.len() <= COPIED_BYTES_MAX {
-                small.extend_from_slice(&entries);
-            } else {
-                self.parts.extend([small.split().freeze(), entries]);
-            }
-        }
-
-        self.push_part(small.freeze());
+        self.push_part(frame.freeze());
     }
 
     /// Writes and flushes all buffered bytes, in as few calls as the stream allows.
@@ -194,11 +172,12 @@ impl FrameReader {
         take_head(&mut self.next().await?)
     }
 
-    /// Reads a protobuf frame, such as the handshake request. Later frames may have the full size.
-    pub(crate) async fn frame(&mut self) -> io::Result<PeerFrame> {
-        let bytes = self.next().await?;
+    /// Reads the handshake request. Returns `None` if the frame holds another message. Later frames may have the full
+    /// size.
+    pub(crate) async fn hello(&mut self) -> io::Result<Option<Hello>> {
+        let frame: PeerFrame = take_head(&mut self.next().await?)?;
         self.bytes_max = MESSAGE_BYTES_MAX;
-        decode_protobuf(bytes)
+        Ok(frame.hello)
     }
 
     /// Returns the next non-empty frame, without its size prefix.
@@ -316,28 +295,6 @@ impl KeepAliveTimer {
             )),
             false => Ok(()),
         }
-    }
-}
-
-/// Decodes a frame that holds a protobuf message and its entries.
-pub(crate) fn decode_protobuf(mut bytes: Bytes) -> io::Result<PeerFrame> {
-    let mut frame: PeerFrame = take_head(&mut bytes)?;
-    while !bytes.is_empty() {
-        let number = take_size(&mut bytes)?;
-        let entries = take_sized(&mut bytes)?;
-        let place = messages_of(&mut frame).get_mut(number).and_then(entries_of);
-        *place.ok_or_else(|| {
-            invalid("log entries are attached to a type of message that cannot carry any")
-        })? = entries;
-    }
-
-    Ok(frame)
-}
-
-fn messages_of(frame: &mut PeerFrame) -> &mut [GroupMessage] {
-    match &mut frame.frame {
-        Some(Frame::Batch(batch)) => &mut batch.messages,
-        Some(Frame::Hello(_)) | None => &mut [],
     }
 }
 

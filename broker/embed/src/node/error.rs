@@ -86,11 +86,11 @@ impl NodeError {
             | ServeError::Resharding(_)
             | ServeError::Metadata { .. }
             | ServeError::Copy { .. }
+            | ServeError::OldData { .. }
             | ServeError::Path { .. } => Self::DataDirectory(message),
             ServeError::Rejected(reason) => Self::Rejected(with_builder_calls(&reason)),
             ServeError::Removed(reason) => Self::Removed(with_builder_calls(&reason)),
             ServeError::Engine(_)
-            | ServeError::OldPeers { .. }
             | ServeError::Signals(_)
             | ServeError::Io { .. }
             | ServeError::Transport(_) => Self::Failed(message),

@@ -10,7 +10,6 @@ mod ledger;
 mod operations;
 mod persistence;
 mod released_data;
-mod released_examples;
 mod security;
 mod slow_machine;
 mod stopped_replicas;

@@ -11,35 +11,15 @@ pub const KAFKA_VERSION: &str = "4.1-IV1";
 
 /// The Kafka features that ApiVersions reports, and their levels. `metadata.version` 27 corresponds to
 /// [`KAFKA_VERSION`].
-const FEATURES: [(&str, i16); 4] = [
+pub const FEATURES: [(&str, i16); 4] = [
     ("group.version", 1),
     ("metadata.version", 27),
     ("transaction.version", 2),
     ("share.version", 2),
 ];
 
-/// The part of the reported features that depends on the cluster.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Features {
-    /// Whether the cluster runs transactions. Clients then use transaction version 2 (KIP-890).
-    pub has_transactions: bool,
-    /// Whether the cluster runs share groups with dead-letter topics (KIP-1191). It implies `has_transactions`.
-    pub has_shares: bool,
-}
-
-impl Features {
-    /// Returns the name and the level of each feature that is in force.
-    #[must_use]
-    pub fn finalized(self) -> &'static [(&'static str, i16)] {
-        let missing = usize::from(!self.has_transactions) + usize::from(!self.has_shares);
-        &FEATURES[..FEATURES.len() - missing]
-    }
-
-    /// Returns a number that rises with every change, because no feature is ever turned off.
-    fn epoch(self) -> i64 {
-        i64::from(self.has_transactions) + i64::from(self.has_shares)
-    }
-}
+/// The epoch of [`FEATURES`]. Clients ignore a list with a lower epoch, so it must rise with every change.
+const FEATURES_EPOCH: i64 = 2;
 
 /// An ApiVersions request. It is decoded by hand because the `kafka-protocol` crate lacks version 5.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -107,13 +87,12 @@ impl ApiVersionsRequest {
         error: ErrorCode,
         throttle_ms: i32,
         served: ServedApis,
-        features: Features,
     ) -> Bytes {
         let is_ok = error == ErrorCode::None;
         let lines = served.advertised().take(if is_ok { usize::MAX } else { 0 });
         let mut output = encode(self.version, correlation_id, error, throttle_ms, lines);
         if is_ok && self.reads_features() {
-            encode_features(&mut output, features);
+            encode_features(&mut output);
         } else {
             output.no_tags();
         }
@@ -146,12 +125,11 @@ pub fn unsupported(correlation_id: i32, served: ServedApis) -> Bytes {
 }
 
 /// Writes the tagged fields with the supported and the finalized features.
-fn encode_features(output: &mut FrameWriter, enabled: Features) {
-    let reported = enabled.finalized();
+fn encode_features(output: &mut FrameWriter) {
     let features = || {
         FrameWriter::tag(|list| {
-            list.size(Some(reported.len()));
-            for &(name, level) in reported {
+            list.size(Some(FEATURES.len()));
+            for (name, level) in FEATURES {
                 list.text(name);
                 // The minimum and the maximum level.
                 list.i16(level);
@@ -161,7 +139,7 @@ fn encode_features(output: &mut FrameWriter, enabled: Features) {
         })
     };
 
-    let epoch = FrameWriter::tag(|field| field.i64(enabled.epoch()));
+    let epoch = FrameWriter::tag(|field| field.i64(FEATURES_EPOCH));
     output.tags(&[
         Some((0, features())),
         Some((1, epoch)),
@@ -242,31 +220,6 @@ mod tests {
         response
     }
 
-    const ALL: Features = Features {
-        has_transactions: true,
-        has_shares: true,
-    };
-
-    #[test]
-    fn transaction_version_appears_with_a_higher_features_epoch() {
-        let of = |features| {
-            read(
-                request(4, "kgo").encode_response(7, ErrorCode::None, 0, SERVED, features),
-                4,
-            )
-        };
-        let before = of(Features::default());
-        let after = of(ALL);
-        let has = |it: &ApiVersionsResponse| {
-            it.finalized_features
-                .iter()
-                .any(|it| &*it.name == "transaction.version")
-        };
-
-        assert!(!has(&before) && has(&after));
-        assert!(before.finalized_features_epoch < after.finalized_features_epoch);
-    }
-
     fn lines(response: &ApiVersionsResponse) -> Vec<(i16, i16, i16)> {
         response
             .api_keys
@@ -279,7 +232,7 @@ mod tests {
     fn response_decodes_in_every_version() {
         for version in 0..=4 {
             let response = read(
-                request(version, "librdkafka").encode_response(7, ErrorCode::None, 0, SERVED, ALL),
+                request(version, "librdkafka").encode_response(7, ErrorCode::None, 0, SERVED),
                 version,
             );
             assert_eq!(response.error_code, 0);
@@ -307,7 +260,6 @@ mod tests {
                     ErrorCode::None,
                     0,
                     SERVED,
-                    ALL,
                 ),
                 version,
             );
@@ -354,7 +306,7 @@ mod tests {
         }
 
         let refused = read(
-            request(3, "").encode_response(7, ErrorCode::InvalidRequest, 0, SERVED, ALL),
+            request(3, "").encode_response(7, ErrorCode::InvalidRequest, 0, SERVED),
             3,
         );
         assert_eq!((refused.error_code, lines(&refused).len()), (42, 0));

@@ -2,7 +2,6 @@
 //! every resource that the request names.
 
 use crate::api::{Api, ServedApis};
-use crate::api_versions::Features;
 use crate::error::ErrorCode;
 use crate::fetch::{FetchPartitionResponse, FetchRequest, FetchResponse, FetchTopicResponse};
 use crate::messages::{Body, EncodeError, Response, encode};
@@ -50,7 +49,6 @@ pub fn deny(
             ErrorCode::ClusterAuthorizationFailed,
             0,
             served,
-            Features::default(),
         ),
         Body::ListOffsets(body) => call.encode(&list_offsets(body))?,
         Body::OffsetForLeaderEpoch(body) => call.encode(&offset_for_leader_epoch(body))?,

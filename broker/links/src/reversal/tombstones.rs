@@ -8,7 +8,6 @@ use crate::problems::{Problems, warning};
 use raftline_kafka_client::Source;
 use raftline_proto::link_api::LinkedTopic;
 use raftline_shard::image::{MetadataImage, TopicImage};
-use raftline_shard::limits::ADOPTION_TIMES_LEVEL;
 use raftline_shard::topic_configs::Settings;
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -17,7 +16,6 @@ use tokio::time::timeout;
 /// Compares each topic's last sync with its `delete.retention.ms`. The shorter of the two clusters' values counts.
 pub(super) async fn warn_of_expired(
     source: &Source,
-    image: &MetadataImage,
     locals: &[Arc<TopicImage>],
     promoted: &[LinkedTopic],
     now_ms: i64,
@@ -41,12 +39,7 @@ pub(super) async fn warn_of_expired(
         }
         retentions_ms.extend(remote_retentions.get(&local.name).copied());
 
-        let lag_ms = if image.feature_level >= ADOPTION_TIMES_LEVEL {
-            synced_at_ms(topic).map(|time| now_ms.saturating_sub(time))
-        } else {
-            None
-        };
-
+        let lag_ms = synced_at_ms(topic).map(|time| now_ms.saturating_sub(time));
         if let Some(cause) = late_cause(lag_ms, &retentions_ms) {
             let message = format!(
                 "the reversed link will stop with compaction_lag if the promoted cluster has compacted the topic, because {cause}"

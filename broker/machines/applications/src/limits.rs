@@ -5,7 +5,6 @@
 
 use core::time::Duration;
 use raftline_machines::machine::RuntimeConfig;
-use raftline_shard::limits::FALLBACKS_LEVEL;
 
 /// The runtime's settings. It writes no snapshots, because these machines write their own.
 pub const RUNTIME: RuntimeConfig = RuntimeConfig {
@@ -27,9 +26,6 @@ pub const KEPT_REPLIES_BYTES_MAX: usize = 16 << 20;
 /// The most applied commands that one group remembers for retries, with or without their replies. It equals the number
 /// of empty replies that fit into [`KEPT_REPLIES_BYTES_MAX`].
 pub const KEPT_SEQUENCES_MAX: usize = KEPT_REPLIES_BYTES_MAX / OVERHEAD_BYTES;
-
-/// The feature level, 17, from which a group remembers a command whose reply it has dropped.
-pub const KEPT_SEQUENCES_LEVEL: u32 = FALLBACKS_LEVEL;
 
 /// The size of the commands that may wait for their commit on a leader.
 pub const WAITING_BYTES_MAX: usize = 16 << 20;
@@ -65,9 +61,6 @@ pub const CHECKPOINT_DELAY: Duration = Duration::from_secs(5);
 
 /// The size of the commands after which a checkpoint is due at once. It bounds the application's open transaction.
 pub const CHECKPOINT_BYTES: usize = 8 << 20;
-
-/// The feature level, 17, from which a leader understands a request for a snapshot.
-pub const SNAPSHOT_REQUESTS_LEVEL: u32 = FALLBACKS_LEVEL;
 
 /// The most requests that wait for a group's next snapshot.
 pub const SNAPSHOT_REQUESTS_MAX: usize = 1024;

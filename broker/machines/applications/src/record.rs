@@ -29,7 +29,7 @@ pub enum LogRecord {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Eviction {
     /// Dropping a reply also expires all sequences up to it, even those that were never applied. Replicas whose replies
-    /// differ in size can then disagree. This is the rule of logs below feature level 17.
+    /// differ in size can then disagree. Only a rule for replay: no leader writes it any more.
     #[default]
     RepliesAndSequences,
     /// The sequence of a dropped reply is remembered. Only the number of sequences makes them expire.

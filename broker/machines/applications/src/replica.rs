@@ -12,7 +12,7 @@ mod snapshot_writer;
 mod tests;
 
 use crate::application::{Application, Counts, Fault, Position};
-use crate::limits::{KEPT_SEQUENCES_LEVEL, MESSAGE_BYTES_MAX, OVERHEAD_BYTES, WAITING_BYTES_MAX};
+use crate::limits::{MESSAGE_BYTES_MAX, OVERHEAD_BYTES, WAITING_BYTES_MAX};
 use crate::messages::{Answer, Request};
 use crate::record::{Eviction, LogRecord};
 use crate::sessions::Sessions;
@@ -50,8 +50,6 @@ pub struct Replica {
     schedule: Schedule,
     /// The least size of the commands between two snapshots.
     snapshot_bytes: u64,
-    /// The rule that this replica writes into the commands that it accepts.
-    eviction: Eviction,
     leader: Option<Leader>,
     /// A failure that the runtime has not taken yet.
     failure: Option<LoadError>,
@@ -86,7 +84,6 @@ impl Replica {
             sessions: Sessions::default(),
             schedule: Schedule::default(),
             snapshot_bytes: u64::MAX,
-            eviction: Eviction::default(),
             leader: None,
             failure: None,
             changes: None,
@@ -158,7 +155,7 @@ impl Replica {
                     term,
                     time: now.wall,
                     command,
-                    eviction: self.eviction,
+                    eviction: Eviction::RepliesOnly,
                 }
             }
         };
@@ -334,11 +331,6 @@ impl Machine for Replica {
     /// Corrects nothing: a group refers to no other log, and its sessions are set back with its state.
     fn history_changed(&mut self, _: Now, history: &LogHistory, _: &mut Outputs<Self>) {
         self.origin = Origin::of(history);
-        self.eviction = if history.feature_level() >= KEPT_SEQUENCES_LEVEL {
-            Eviction::RepliesOnly
-        } else {
-            Eviction::RepliesAndSequences
-        };
     }
 
     fn configure(&mut self, configs: &BTreeMap<String, String>) {

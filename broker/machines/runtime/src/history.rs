@@ -16,7 +16,6 @@ pub struct LogHistory {
     era_start: Option<HistoryStamp>,
     /// The lowest Raft group id of any deleted topic.
     first_deleted: Option<GroupId>,
-    feature_level: u32,
     /// The partition that stores the state machine.
     own: Option<(TopicId, PartitionIndex)>,
 }
@@ -41,12 +40,11 @@ impl LogHistory {
             stamp: image.stamp(),
             era_start: image.era_start(),
             first_deleted: image.deleted_groups.iter().next().map(|(first, _)| first),
-            feature_level: image.feature_level,
             own: Some((topic, partition)),
         }
     }
 
-    /// Returns the stamp for state that is written now, or `None` below the feature level that allows stamps.
+    /// Returns the stamp for state that is written now, or `None` until old metadata has been upgraded.
     #[must_use]
     pub const fn stamp(&self) -> Option<HistoryStamp> {
         self.stamp
@@ -64,12 +62,6 @@ impl LogHistory {
     pub fn may_reuse_name(&self) -> bool {
         let groups = self.first_deleted.zip(self.own());
         self.era_start.is_some() || groups.is_some_and(|(deleted, own)| deleted < own.group)
-    }
-
-    /// Returns the cluster's feature level, which determines the formats that may be written.
-    #[must_use]
-    pub const fn feature_level(&self) -> u32 {
-        self.feature_level
     }
 
     /// Returns the id of the state machine's own topic.
@@ -115,6 +107,14 @@ impl LogHistory {
         let changes = self.own().and_then(|own| own.changes.as_deref());
         let known = changes.map_or(Term::ZERO, |changes| changes.settled);
         term.0 / RECOVERY_TERMS > known.0 / RECOVERY_TERMS
+    }
+
+    /// Returns whether `term` of the state machine's own log follows a recovery whose setback will never be recorded.
+    /// Releases before 0.3.0 recorded none.
+    #[must_use]
+    pub fn follows_unrecorded_setback(&self, term: Term) -> bool {
+        let is_record_due = self.stamp.is_some() && (self.is_recovering() || self.predates(term));
+        term.0 >= RECOVERY_TERMS && !is_record_due
     }
 
     /// Looks up a topic by name.

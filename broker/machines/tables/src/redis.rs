@@ -396,7 +396,6 @@ impl State for Region {
         let before = core::mem::take(&mut self.db);
         self.db.is_sharded = before.is_sharded;
         self.db.notifications = before.notifications;
-        self.db.allows_large_removals = before.allows_large_removals;
 
         self.integrity = Integrity::Exact;
         self.changes.clear();
@@ -527,11 +526,8 @@ impl Machine for Region {
         upkeep_at.into_iter().chain(self.feeds.deadline()).min()
     }
 
-    /// Notes the feature level, and the setbacks after which the leader must check the region's slots and keys; see
-    /// `setbacks`.
+    /// Notes the setbacks after which the leader must check the region's slots and keys; see `setbacks`.
     fn history_changed(&mut self, _: Now, history: &LogHistory, _: &mut RegionOutputs) {
-        self.db.allows_large_removals = history.feature_level() >= limits::LARGE_REMOVALS_LEVEL;
-
         self.setbacks.note(history);
         if self.awaits_repair()
             && let Some(leader) = &mut self.leader

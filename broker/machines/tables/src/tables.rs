@@ -98,8 +98,6 @@ pub struct Table {
     store: TableStore,
     polls: Polls,
     pages: PagedAnswers,
-    /// Whether the cluster has reached [`limits::BULK_DELETIONS_LEVEL`].
-    allows_bulk_deletions: bool,
     bulk_threshold: u64,
     memory: MemoryShare,
     /// `Some` exactly while this replica leads.
@@ -116,7 +114,6 @@ impl Table {
             store: TableStore::default(),
             polls: Polls::default(),
             pages: PagedAnswers::default(),
-            allows_bulk_deletions: false,
             bulk_threshold: limits::BULK_DELETION_BYTES,
             memory: MemoryShare::new(memory),
             leader: None,
@@ -160,7 +157,7 @@ impl Table {
             leader: self.leader.as_mut()?,
             memory: &self.memory,
             quota_bytes: self.quota_bytes,
-            bulk_threshold: self.allows_bulk_deletions.then_some(self.bulk_threshold),
+            bulk_threshold: self.bulk_threshold,
             pages: &mut self.pages,
             outputs,
         })
@@ -368,7 +365,6 @@ impl Machine for Table {
     fn history_changed(&mut self, _: Now, history: &LogHistory, _: &mut TableOutputs) {
         self.lineage.may_have_predecessor = history.may_reuse_name() || history.was_linked();
         self.lineage.restored_topic = history.restored_topic();
-        self.allows_bulk_deletions = history.stamp().is_some();
     }
 
     fn configure(&mut self, configs: &BTreeMap<String, String>) {

@@ -8,6 +8,7 @@ use raftline_proto::ids::NodeId;
 use raftline_proto::released_texts;
 use raftline_security::files::FileError;
 use raftline_services::budget_sizes::MemoryTooSmall;
+use raftline_shard::limits::FEATURE_LEVEL_MIN;
 use raftline_storage::CORRUPTION_ADVICE;
 
 /// The reason why a broker did not start, or had to stop.
@@ -108,19 +109,22 @@ pub enum ServeError {
          docs/recovery.md"
     )]
     Copy { reason: String, token: String },
-    /// Other brokers still run Raftline's first release, which does not support a rolling upgrade to this version.
+    /// The data directory is too old for a rolling upgrade, and `--upgrade-data` is not set.
     #[error(
-        "Not started, and the data directory is unchanged: the first release of Raftline (0.1.0) is \
-         running on {peers}, and this version cannot talk to it. To upgrade, stop all brokers, then start \
-         all of them with this version. To postpone the upgrade, start this broker with 0.1.0 again"
+        "the data directory {} is unchanged, because it is at feature level {level}, and this version needs \
+         {FEATURE_LEVEL_MIN}. To upgrade without a stop, first run `raftline cluster upgrade finalize` with all \
+         brokers on Raftline 0.4.0. Otherwise stop all brokers, and start each with --upgrade-data, which \
+         cannot be undone. See \"Older data\" in docs/upgrades.md",
+        directory.display()
     )]
-    OldPeers { peers: String },
-    /// The data directory is from the first release, and a peer's address is not configured, so the broker cannot check
-    /// whether that peer still runs the first release.
+    OldData {
+        directory: std::path::PathBuf,
+        level: u32,
+    },
+    /// The data directory does not list the cluster's initial brokers yet, and `--peer` omits one of them.
     #[error(
-        "cannot upgrade the data directory from Raftline 0.1.0: --peer has no address for broker {node}. \
-         Add it, so that this broker can check that no other broker still runs 0.1.0. The data directory \
-         is unchanged"
+        "the data directory is unchanged, because --peer has no address for broker {node}, which belongs to \
+         its cluster. Add that broker to --peer"
     )]
     UnnamedOldPeer { node: NodeId },
     /// The cluster rejected this node.

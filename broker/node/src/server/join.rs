@@ -13,7 +13,7 @@ use raftline_proto::ordering::CollectOrdered;
 use raftline_services::registration::Addresses;
 use raftline_shard::controller::snapshots;
 use raftline_shard::image::MetadataImage;
-use raftline_shard::limits::FEATURE_LEVEL_MAX;
+use raftline_shard::limits::{FEATURE_LEVEL_MAX, FEATURE_LEVEL_MIN};
 use raftline_shard::types::ControllerCommand;
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -293,6 +293,15 @@ async fn fetch_members(
                         return Err(ServeError::Rejected(text));
                     }
 
+                    if members.feature_level < FEATURE_LEVEL_MIN {
+                        let text = format!(
+                            "the cluster is at feature level {}, and this broker needs {FEATURE_LEVEL_MIN}. \
+                             Upgrade the cluster first: see \"Older data\" in docs/upgrades.md",
+                            members.feature_level
+                        );
+                        return Err(ServeError::Rejected(text));
+                    }
+
                     tracing::info!(
                         address,
                         brokers = members.brokers.len(),
@@ -303,12 +312,6 @@ async fn fetch_members(
                         peers.add_peer(broker.node, &broker.grpc_address);
                     }
                     return Ok(members);
-                }
-                Err(status) if status.code() == Code::Unimplemented => {
-                    let text = format!(
-                        "the broker at {address} is too old to support joining: upgrade the cluster first"
-                    );
-                    return Err(ServeError::Rejected(text));
                 }
                 Err(status) if status.code() == Code::FailedPrecondition => {
                     return Err(ServeError::Rejected(status.message().to_owned()));

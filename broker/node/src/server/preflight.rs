@@ -2,53 +2,14 @@
 
 use super::ServeError;
 use crate::limits;
-use futures_util::future::join_all;
 use raftline_config::Config;
 use raftline_engine::EngineError;
 use raftline_executor::shard_dirs::ShardDirsError;
 use raftline_identity as identity;
 use raftline_identity::{CopyPolicy, Identity, IdentityError};
-use raftline_peer::forwarding::runs_first_release;
-use raftline_proto::ordering::Order;
 use raftline_storage::{RealDisk, copy_on_write_filesystem};
 use std::io;
 use std::path::Path;
-
-/// Refuses to convert a data directory from Raftline's first release while other brokers still run that release. This
-/// version cannot talk to those brokers, and the first release could not open the directory after the conversion.
-pub(super) async fn refuse_old_peers(config: &Config) -> Result<(), ServeError> {
-    let Some(known) = identity::first_release_peers(&config.data_dir) else {
-        return Ok(());
-    };
-    if let Some(&node) = known.iter().find(|node| !config.peers.contains_key(node)) {
-        return Err(ServeError::UnnamedOldPeer { node });
-    }
-
-    let mut probes = Vec::new();
-    for (node, address) in config
-        .peers
-        .clone()
-        .into_iter()
-        .filter(|(node, _)| *node != config.node)
-    {
-        let cluster = config.cluster_name.clone();
-        probes.push(async move {
-            runs_first_release(&address, cluster)
-                .await
-                .then(|| format!("broker {node} at {address}"))
-        });
-    }
-
-    let mut old: Vec<String> = join_all(probes).await.into_iter().flatten().collect();
-    old.order();
-    if old.is_empty() {
-        Ok(())
-    } else {
-        Err(ServeError::OldPeers {
-            peers: old.join(", "),
-        })
-    }
-}
 
 /// Opens the disk of the data directory. Warns if its file system cannot reserve space for later writes.
 pub(super) fn open_disk(config: &Config) -> io::Result<RealDisk> {

@@ -25,7 +25,6 @@ use raftline_proto::ids::{GroupId, Index, NodeId};
 use raftline_proto::ordering::CollectOrdered;
 use raftline_shard::controller::snapshots;
 use raftline_shard::image::MetadataImage;
-use raftline_shard::limits::RECOVERY_LEVEL;
 use raftline_shard::types::ControllerCommand;
 use raftline_storage::{Disk, FloorsFile, RealDisk, StateError, StateFile, logs_dir};
 use std::collections::BTreeMap;
@@ -50,7 +49,7 @@ pub(super) async fn replace_states(
     let generations = identity.shards();
     let data_dir = &config.data_dir;
     let shards = u32::try_from(generations.len()).unwrap_or(u32::MAX);
-    let may_ask = !peers.states().is_empty() && identity.feature_level() >= RECOVERY_LEVEL;
+    let may_ask = !peers.states().is_empty();
 
     for (shard, generation) in (0..).zip(generations) {
         if let Some(file) = lost_file(disk, config, shard).filter(|_| may_ask) {

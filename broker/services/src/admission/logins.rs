@@ -21,8 +21,6 @@ use raftline_security::scram::{self, ScramServer};
 use raftline_security::tokens::is_jwt;
 use raftline_security::{Secret, random_bytes};
 use raftline_shard::image::access::UserGroups;
-use raftline_shard::limits::USER_GROUPS_LEVEL;
-use raftline_shard::upgrade_hint::upgrade_hint;
 use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -388,8 +386,7 @@ impl Admission {
             return Err(SaslError::OtherIdentity.into());
         }
 
-        let feature_level = self.view.with_image(|image| image.feature_level);
-        let groups = accept_groups(&verified.groups, feature_level)?;
+        let groups = accept_groups(&verified.groups)?;
         let expires = Some(
             self.clock
                 .after(left.min(self.security.config.session_max.unwrap_or(left))),
@@ -548,39 +545,10 @@ impl Admission {
 }
 
 /// Accepts all of a token's groups, or rejects the login. A login with only some of them could escape a deny ACL.
-fn accept_groups(names: &[String], feature_level: u32) -> Result<UserGroups, LoginError> {
-    // An older broker would misread the groups in a forwarded request or a stored author.
-    if !names.is_empty() && feature_level < USER_GROUPS_LEVEL {
-        return Err(LoginError::Refused(format!(
-            "the token lists groups, for which {}. Until then, start the brokers without --oauth-groups-claim",
-            upgrade_hint(USER_GROUPS_LEVEL, feature_level)
-        )));
-    }
-
+fn accept_groups(names: &[String]) -> Result<UserGroups, LoginError> {
     UserGroups::new(names).map_err(|why| {
         LoginError::Refused(format!(
             "{why}. Configure the token's issuer to list only the groups that ACLs name"
         ))
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn groups_are_refused_while_the_cluster_may_have_older_brokers() {
-        let names = ["eng".to_owned()];
-        let earlier = USER_GROUPS_LEVEL - 1;
-
-        assert!(matches!(
-            accept_groups(&names, earlier),
-            Err(LoginError::Refused(_))
-        ));
-        assert_eq!(accept_groups(&[], earlier), Ok(UserGroups::default()));
-        assert_eq!(
-            accept_groups(&names, USER_GROUPS_LEVEL).ok(),
-            UserGroups::new(&names).ok()
-        );
-    }
 }

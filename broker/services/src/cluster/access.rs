@@ -11,7 +11,7 @@ use raftline_proto::table_binding::TableBinding;
 use raftline_security::scram;
 use raftline_shard::controller::access::{InvalidAccess, check, check_binding};
 use raftline_shard::image::access::Access;
-use raftline_shard::limits::{ACCESS_CHANGES_MAX, ACCESS_LEVEL, TABLE_BINDINGS_LEVEL};
+use raftline_shard::limits::ACCESS_CHANGES_MAX;
 use raftline_shard::types::{ControllerCommand, ControllerError};
 
 impl Broker {
@@ -41,9 +41,6 @@ impl Broker {
 impl Cluster {
     /// Returns the users, ACLs and quotas, including every change acknowledged before this call.
     pub async fn confirmed_access(&self, request: &RequestContext) -> Result<Access, Refused> {
-        if (1..ACCESS_LEVEL).contains(&self.view.image().feature_level) {
-            return Ok(Access::default());
-        }
         let image = self.confirmed_image(request.deadline).await?;
         Ok(image.ok_or(ControllerError::Busy)?.access.clone())
     }
@@ -68,10 +65,6 @@ impl Cluster {
 
             for part in changes.chunks(ACCESS_CHANGES_MAX) {
                 let command = ControllerCommand::ChangeAccess(part.to_vec());
-                if (1..ACCESS_LEVEL).contains(&self.view.image().feature_level) {
-                    // An older controller does not know this command, and could not explain the rejection.
-                    self.validate(&command)?;
-                }
                 self.execute(command, request.deadline).await?;
             }
 
@@ -90,10 +83,6 @@ impl Cluster {
         })?;
 
         let command = ControllerCommand::BindTable(binding);
-        if (1..TABLE_BINDINGS_LEVEL).contains(&self.view.image().feature_level) {
-            // An older controller does not know this command, and could not explain the rejection.
-            self.validate(&command)?;
-        }
 
         self.execute(command, request.deadline).await.map(drop)
     }

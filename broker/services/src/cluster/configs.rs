@@ -7,9 +7,7 @@ use raftline_proto::ids::NodeId;
 use raftline_proto::ordering::CollectOrdered;
 use raftline_shard::controller::broker_configs::{BROKER_CONFIG_KEYS, CORDONED_LOG_DIRS};
 use raftline_shard::controller::group_configs::known_keys;
-use raftline_shard::limits::{
-    MOVES_LEVEL, SHARES_LEVEL, TOPIC_DEFAULTS_LEVEL, TOPIC_OPTIONS_LEVEL,
-};
+use raftline_shard::limits::TOPIC_OPTIONS_LEVEL;
 use raftline_shard::topic_configs::defaults::{find_default, topic_key};
 use raftline_shard::topic_configs::{ConfigKey, ListChange, changed_list};
 use raftline_shard::types::ControllerCommand;
@@ -117,15 +115,7 @@ impl Cluster {
             }
         };
 
-        // An older controller does not know this command, so the local validation produces the error.
-        let level = self.view.image().feature_level;
-        let is_too_new = match owner {
-            ConfigOwner::Topic(_) => false,
-            ConfigOwner::Broker(_) => level < MOVES_LEVEL,
-            ConfigOwner::Group(_) => level < SHARES_LEVEL,
-            ConfigOwner::Cluster => level < TOPIC_DEFAULTS_LEVEL,
-        };
-        let done = match validate_only || is_too_new {
+        let done = match validate_only {
             true => self.validate(&change),
             false => self.execute(change, None).await.map(drop),
         };

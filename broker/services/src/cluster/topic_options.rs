@@ -5,7 +5,7 @@ use super::{Cluster, NewTopicDefaults};
 use raftline_proto::ordering::CollectOrdered;
 use raftline_shard::controller::internal_topics::is_internal;
 use raftline_shard::image::TopicImage;
-use raftline_shard::limits::{FALLBACKS_LEVEL, TOPIC_OPTIONS_LEVEL};
+use raftline_shard::limits::TOPIC_OPTIONS_LEVEL;
 use raftline_shard::topic_configs::defaults::{
     fallback_name, fallback_of, find_default, topic_key,
 };
@@ -32,9 +32,8 @@ impl Cluster {
     /// Returns the configs to store for a new topic: the requested ones, and this broker's options.
     pub fn new_topic_configs(&self, topic: &str, mut configs: Configs) -> Configs {
         for (name, value) in self.options_for(topic, &configs) {
-            if let Some(stored_name) = self.stored_name(topic, &configs, &name) {
-                configs.entry(stored_name).or_insert(value);
-            }
+            let stored_name = stored_name(topic, &configs, &name);
+            configs.entry(stored_name).or_insert(value);
         }
 
         configs
@@ -65,10 +64,8 @@ impl Cluster {
             .unwrap_or_default();
 
         for (name, value) in self.options_for(topic, &configs) {
-            if changes.get(&name) == Some(&None)
-                && let Some(stored_name) = self.stored_name(topic, &configs, &name)
-            {
-                changes.insert(stored_name, Some(value));
+            if changes.get(&name) == Some(&None) {
+                changes.insert(stored_name(topic, &configs, &name), Some(value));
             }
         }
 
@@ -109,15 +106,11 @@ impl Cluster {
     fn options_for(&self, topic: &str, configs: &Configs) -> Configs {
         let mut options = Configs::new();
         if is_ordinary(topic, configs) {
-            let level = self.view.image().feature_level;
-            if level >= TOPIC_OPTIONS_LEVEL {
+            if self.view.image().feature_level >= TOPIC_OPTIONS_LEVEL {
                 return options;
             }
 
-            for (name, value) in self.new_topics.configs.entries() {
-                let value = capped::storable(&name, value, level);
-                options.insert(name, value);
-            }
+            options.extend(self.new_topics.configs.entries());
         }
 
         if let Some(bytes) = self.new_topics.segment_bytes
@@ -127,21 +120,6 @@ impl Cluster {
         }
 
         options
-    }
-
-    /// Returns the name under which a topic stores the option for the config `name`. A topic that cannot have a
-    /// fallback stores the value as its own, unless that would hide a cluster-wide default.
-    fn stored_name(&self, topic: &str, configs: &Configs, name: &str) -> Option<String> {
-        let image = self.view.image();
-        let inherits = is_ordinary(topic, configs);
-
-        if inherits && image.feature_level >= FALLBACKS_LEVEL {
-            Some(fallback_name(name))
-        } else if inherits && find_default(&image.topic_defaults, name).is_some() {
-            None
-        } else {
-            Some(name.to_owned())
-        }
     }
 }
 
@@ -154,4 +132,14 @@ pub(super) fn log_capped_options(options: &NewTopicDefaults) {
 
 fn is_ordinary(topic: &str, configs: &Configs) -> bool {
     !is_internal(topic) && !is_table(configs) && machine_of(configs).is_none()
+}
+
+/// Returns the name under which a topic stores the option for the config `name`. A topic that cannot have a fallback
+/// stores the value as its own.
+fn stored_name(topic: &str, configs: &Configs, name: &str) -> String {
+    if is_ordinary(topic, configs) {
+        fallback_name(name)
+    } else {
+        name.to_owned()
+    }
 }

@@ -1,4 +1,4 @@
-//! The queries with which brokers take backups, and verify and clean the bucket. Since feature level 16. The variant
+//! The queries with which brokers take backups, and verify and clean the bucket. The variant
 //! and field names are part of the protocol between brokers.
 
 use base64::Engine;
@@ -14,8 +14,6 @@ use serde::{Deserialize, Serialize};
 pub enum BackupInquiry {
     /// Asks the controller for a backup. The answer is a packed `CreateBackupResponse`.
     Create { ticket: String, purpose: Purpose },
-    /// Asks the controller for a clean-up. Only releases up to feature level 16 need it. The answer is a packed `CleanBucketResponse`.
-    Clean { ticket: String },
     /// Asks a leader to perform a step for these Raft groups. The answer lists groups with their [`StepAnswer`].
     Step {
         attempt: u64,
@@ -35,7 +33,7 @@ pub enum BackupInquiry {
     MarksChanged,
     /// Asks the controller to adopt the brokers' bucket, for a repair. The answer is a packed `AdoptBucketResponse`.
     Adopt { ticket: String, accept_loss: bool },
-    /// Asks the controller for its `BackupSummary`, which may be null. Since feature level 17.
+    /// Asks the controller for its `BackupSummary`, which may be null.
     Summary,
 }
 

@@ -1,22 +1,15 @@
 //! The queries of the balancer. The variant and field names are part of the protocol between brokers.
 
-use super::backups::Packed;
 use raftline_balancer::report::{LoadReport, ReplicaLoad, SlotLoad, Traffic, Usage};
 use raftline_proto::ids::{GroupId, NodeId};
 use raftline_proto::ordering::CollectOrdered;
 use serde::{Deserialize, Serialize};
 
-/// A query of the balancer. Each answer is a `Result` whose error is a `OperationError`. All variants but the first
-/// are the methods of `balancer.proto`, as releases up to feature level 16 forward them.
+/// A query of the balancer. Each answer is a `Result` whose error is a `OperationError`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum BalancerInquiry {
     /// Asks any broker for its load report.
     Load,
-    Describe(Packed),
-    Plan(Packed),
-    Start,
-    Cancel,
-    Configure(Packed),
 }
 
 /// The serialised form of a [`LoadReport`]. Its lists hold tuples, because they can have thousands of items.

@@ -21,7 +21,7 @@ pub struct Question {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Search {
     pub serial: u64,
-    /// Whether the feature level allows any use of the bucket.
+    /// True in every question. 0.4.0 needs the field, and leaves its bucket alone if it is false.
     pub is_allowed: bool,
     /// The id of the cluster's bucket.
     pub marker: Option<u128>,

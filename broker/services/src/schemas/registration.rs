@@ -10,7 +10,6 @@ use super::{
     Compatibility, Deleted, Guid, Mode, RegisteredSchema, SchemaRefusal, SchemaRegistry,
     WhichVersion, find, parse, referenced, versions,
 };
-use crate::limits::IMPORTED_GUIDS_LEVEL;
 use futures_util::future::BoxFuture;
 use raftline_engine::threads::controller::Reason;
 use raftline_proto::limits::SCHEMA_DETAILS_BYTES_MAX;
@@ -72,9 +71,7 @@ impl SchemaRegistry {
                         wants_normal_form,
                     )?;
 
-                    if let RegistrationPlan::New { schema, .. } = &mut plan
-                        && at.feature_level >= IMPORTED_GUIDS_LEVEL
-                    {
+                    if let RegistrationPlan::New { schema, .. } = &mut plan {
                         assign_guid(&at.schemas, context_of(&name), &asked, schema)?;
                     }
                     Ok::<_, SchemaRefusal>(plan)

@@ -13,7 +13,7 @@ use crate::request::RequestContext;
 use futures_util::future::BoxFuture;
 use raftline_proto::access::{Operation, Resource};
 use raftline_shard::controller::group_configs::authors::{
-    AUTHOR, AUTHORS_LEVEL, Author, DEAD_LETTER_CONFIGS, is_author,
+    AUTHOR, Author, DEAD_LETTER_CONFIGS, is_author,
 };
 use raftline_shard::controller::group_configs::{DEAD_LETTER_TOPIC, ShareSettings};
 use std::sync::Arc;
@@ -54,9 +54,7 @@ impl ShareGroups {
                 Box::pin(self.require_topics(context, group, &changes))
                     .await
                     .map_err(GroupConfigError::Denied)?;
-                if self.links.view.image().feature_level >= AUTHORS_LEVEL {
-                    changes.push((AUTHOR.into(), ConfigChange::Set(author.encode())));
-                }
+                changes.push((AUTHOR.into(), ConfigChange::Set(author.encode())));
             }
 
             self.cluster

@@ -10,7 +10,7 @@ use crate::limits::{
 use futures_util::FutureExt as _;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
-use raftline_coordinators::shares::limits::{NAME_BYTES_MAX, WORKER_PAUSES_LEVEL};
+use raftline_coordinators::shares::limits::NAME_BYTES_MAX;
 use raftline_coordinators::shares::queue::{Company, Holder, Workload};
 use raftline_proto::ids::{GroupId, NodeId};
 use raftline_proto::shares::call::Call;
@@ -139,9 +139,7 @@ impl ShareGroups {
         state: &mut WorkerState,
         now: Monotonic,
     ) -> Workload {
-        let has_peers = self.links.view.with_image(|image| {
-            image.feature_level >= WORKER_PAUSES_LEVEL && image.brokers.len() > 1
-        });
+        let has_peers = self.links.view.with_image(|image| image.brokers.len() > 1);
         Workload {
             has_other_sources: has_peers && worker.name.is_some() && !state.is_isolated,
             is_limit_waived: Some(now) < state.limit_waived_until,

@@ -23,10 +23,9 @@ use raftline_proto::resp::script::ScriptDigest;
 use raftline_proto::resp::slots::slot_of;
 use raftline_proto::time::Monotonic;
 use raftline_shard::image::TopicImage;
-use raftline_shard::limits::{REDIS_EXTENSIONS_LEVEL, REGIONS_MAX};
+use raftline_shard::limits::REGIONS_MAX;
 use raftline_shard::topic_configs::regions::{RegionMap, RegionSlots};
 use raftline_shard::topic_configs::tables::{TableKind, disconnects_at_failover};
-use raftline_shard::upgrade_hint::upgrade_hint;
 use raftline_tables::redis::commands::CommandSpec;
 use raftline_tables::redis::{CHANNELS_PARTITION, Operation, Outcome, slots_message};
 use raftline_tables::tables::TableError;
@@ -647,27 +646,6 @@ impl Tables {
                 let rest = split_command(&steps, &mut Vec::new()).unwrap_or_default();
                 steps = steps.slice_ref(rest);
             }
-        }
-
-        Ok(())
-    }
-
-    /// Checks that all brokers know scripts, streams, numbered databases and the other extensions.
-    ///
-    /// # Errors
-    /// Returns the text of the error reply.
-    pub fn check_redis_extensions(&self) -> Result<(), String> {
-        self.check_redis_level(REDIS_EXTENSIONS_LEVEL)
-    }
-
-    /// Checks that the cluster has reached a feature level.
-    ///
-    /// # Errors
-    /// Returns the text of the error reply.
-    pub fn check_redis_level(&self, needed: u32) -> Result<(), String> {
-        let level = self.regions.view.image().feature_level;
-        if level < needed {
-            return Err(format!("ERR {}", upgrade_hint(needed, level)));
         }
 
         Ok(())

@@ -53,8 +53,7 @@ impl Tables {
         }
     }
 
-    /// Executes a range, put, delete or transaction, and asks for a `Paged` answer of any size. A broker before 0.3.0
-    /// answers as for [`Tables::ask_whole`].
+    /// Executes a range, put, delete or transaction, and asks for a `Paged` answer of any size.
     ///
     /// # Errors
     /// Fails like [`Tables::ask`].

@@ -8,7 +8,6 @@ use parking_lot::Mutex;
 use raftline_config::{BucketLocation, BucketOptions};
 use raftline_proto::backups::BucketId;
 use raftline_proto::ordering::CollectOrdered;
-use raftline_shard::limits::BACKUP_STATE_LEVEL;
 use raftline_tiering::bucket::{Bucket, BucketError, BucketFuture, Listing};
 use raftline_tiering::identity::ClusterFolder;
 use std::ops::Range;
@@ -90,8 +89,7 @@ impl GuardedBucket {
             return Err(BucketError::Misconfigured(COPY_ADVICE.to_owned()));
         }
 
-        // At a lower level, the controller may be of a version that never vouches for a new broker.
-        if !self.is_owner() && self.standing.view.image().feature_level >= BACKUP_STATE_LEVEL {
+        if !self.is_owner() {
             return Err(BucketError::Unavailable(format!(
                 "broker {} is new, and waits for the controller to confirm that the cluster is no copy",
                 self.standing.identity.node()
@@ -204,10 +202,6 @@ impl GuardedBucket {
     }
 
     async fn look(&self, search: &Search) -> Result<Sighting, BucketError> {
-        if !search.is_allowed {
-            return Ok(Sighting::default());
-        }
-
         let folder = self.folder()?;
         let contents = folder.list().await?;
 
@@ -256,8 +250,7 @@ impl GuardedBucket {
     /// Gives the controller time to adopt a new cluster's bucket, or to vouch for a moved or new data directory.
     async fn wait_for_controller(&self) {
         let is_undecided = || {
-            let awaits_adoption = self.standing.bucket().is_none()
-                && self.standing.view.image().feature_level >= BACKUP_STATE_LEVEL;
+            let awaits_adoption = self.standing.bucket().is_none();
             let is_asked = self
                 .standing
                 .question

@@ -1,5 +1,5 @@
 //! This broker's knowledge of the cluster's bucket and backup settings. It comes from the controller's last question,
-//! which also works below feature level 17, and from the metadata until there is one.
+//! and from the metadata until there is one.
 
 use crate::inquiry::survey::{Origin, Question};
 use crate::local_node::LocalNode;

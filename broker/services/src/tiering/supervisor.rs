@@ -11,7 +11,6 @@ use super::uploader::{UploadSettings, Uploader};
 use futures_util::FutureExt as _;
 use raftline_proto::ids::{ClusterId, GroupId, Index, PartitionIndex, Term};
 use raftline_shard::image::TopicImage;
-use raftline_shard::limits::{ROW_TIMES_LEVEL, TIERING_LEVEL};
 use raftline_shard::topic_configs::Settings;
 use raftline_shard::topic_configs::tiers::{Exclusion, topic_uploads};
 use raftline_tiering::archiver::{UploadMode, UploadPolicy};
@@ -64,21 +63,14 @@ impl Supervisor {
 
         loop {
             let image = view.image();
-            if let Some((cluster, _)) = &image.cluster
-                && image.feature_level >= TIERING_LEVEL
-            {
+            if let Some((cluster, _)) = &image.cluster {
                 let all_topics = self.tiering.backup_settings().all_topics;
                 if basis != (image.applied, all_topics) {
                     basis = (image.applied, all_topics);
                     topics = image
                         .topics
                         .iter()
-                        .map(|topic| {
-                            (
-                                Arc::clone(topic),
-                                self.settings_of(topic, all_topics, image.feature_level),
-                            )
-                        })
+                        .map(|topic| (Arc::clone(topic), self.settings_of(topic, all_topics)))
                         .collect();
                 }
                 self.reconcile(*cluster, &topics);
@@ -152,12 +144,7 @@ impl Supervisor {
         while self.tasks.try_join_next().is_some() {}
     }
 
-    fn settings_of(
-        &self,
-        topic: &TopicImage,
-        all_topics: bool,
-        feature_level: u32,
-    ) -> UploadSettings {
+    fn settings_of(&self, topic: &TopicImage, all_topics: bool) -> UploadSettings {
         let settings = Settings::of(&topic.configs);
         let uploads = topic_uploads(&topic.name, &topic.configs, all_topics);
         let defaults = UploadPolicy::default();
@@ -177,7 +164,6 @@ impl Supervisor {
                 lag_bytes: uploads.lag_bytes.unwrap_or(object_bytes),
                 lag: uploads.lag.unwrap_or(defaults.lag),
                 is_on_demand: is_ordinary && self.store.options.uploads_on_demand,
-                stores_times: feature_level >= ROW_TIMES_LEVEL,
                 ..defaults
             },
             batch_bytes_max: settings.message_bytes_max.into(),

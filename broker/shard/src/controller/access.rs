@@ -1,9 +1,8 @@
 //! Validates and plans changes to users, ACLs, quotas and table bindings.
 
-use super::feature_levels::upgrade_hint;
 use super::situation::{Plan, at_most};
 use crate::image::MetadataImage;
-use crate::limits::{ACCESS_CHANGES_MAX, ACCESS_LEVEL, ACCESS_RECORDS_MAX, TABLE_BINDINGS_LEVEL};
+use crate::limits::{ACCESS_CHANGES_MAX, ACCESS_RECORDS_MAX};
 use crate::topic_configs::tables::TableKind;
 use crate::types::{ControllerError, ControllerReply, DisplayName};
 use alloc::format;
@@ -21,14 +20,6 @@ use raftline_proto::table_binding::TableBinding;
 /// Validates the changes to users, ACLs and quotas, and returns their records as one entry. One invalid change rejects
 /// them all.
 pub(super) fn plan(image: &MetadataImage, changes: &[AccessRecord]) -> Plan {
-    if image.feature_level < ACCESS_LEVEL {
-        let why = format!(
-            "users, ACLs and quotas cannot be stored yet: {}",
-            upgrade_hint(ACCESS_LEVEL, image.feature_level)
-        );
-        return Err(ControllerError::InvalidFeatureLevel { why });
-    }
-
     at_most(
         "number of users, ACLs and quotas changed in one request",
         changes.len(),
@@ -61,14 +52,6 @@ pub(super) fn plan(image: &MetadataImage, changes: &[AccessRecord]) -> Plan {
 
 /// Validates a table binding. The user need not exist, because tokens and certificates name users too.
 pub(super) fn plan_binding(image: &MetadataImage, binding: &TableBinding) -> Plan {
-    if image.feature_level < TABLE_BINDINGS_LEVEL {
-        let why = format!(
-            "users cannot be bound to tables yet: {}",
-            upgrade_hint(TABLE_BINDINGS_LEVEL, image.feature_level)
-        );
-        return Err(ControllerError::InvalidFeatureLevel { why });
-    }
-
     check_binding(binding).map_err(|error| ControllerError::InvalidAccess {
         why: error.to_string(),
     })?;

@@ -2,7 +2,6 @@
 
 use super::situation::Plan;
 use crate::image::MetadataImage;
-use crate::limits::BACKUP_STATE_LEVEL;
 use crate::topic_configs::tiers::needs_bucket;
 use crate::types::{ControllerError, ControllerReply};
 use alloc::collections::BTreeMap;
@@ -14,7 +13,7 @@ use alloc::vec::Vec;
 use raftline_proto::backups::BackupState;
 use raftline_proto::metadata::{MetadataRecord, PartitionRecord};
 
-/// Plans the replacement of the state. The caller has checked the feature level, and has the advice for a lower one.
+/// Plans the replacement of the state.
 pub(super) fn update(
     image: &MetadataImage,
     expected: &BackupState,
@@ -23,7 +22,7 @@ pub(super) fn update(
     if image.backups == *state {
         return Ok((Vec::new(), ControllerReply::Done));
     }
-    if *image.backups != *expected || image.feature_level < BACKUP_STATE_LEVEL {
+    if *image.backups != *expected {
         return Err(ControllerError::Busy);
     }
 

@@ -1,13 +1,12 @@
 //! Plans the balancer's commands: changes of its state, and its moves (docs/internals/balancer.md).
 
 use super::broker_configs::preferred_leader;
-use super::feature_levels::upgrade_hint;
 use super::reassignment::{find_partition, placement_records, reassigned};
 use super::situation::{Plan, Situation};
 use crate::image::MetadataImage;
 use crate::limits::{
-    BALANCER_COOLDOWN, BALANCER_COPIES, BALANCER_LEVEL, BALANCER_REPLACE_AFTER,
-    BALANCER_REPORT_INTERVAL, BALANCER_TRAFFIC, BALANCER_USAGE_PERCENT,
+    BALANCER_COOLDOWN, BALANCER_COPIES, BALANCER_REPLACE_AFTER, BALANCER_REPORT_INTERVAL,
+    BALANCER_TRAFFIC, BALANCER_USAGE_PERCENT,
 };
 use crate::topic_configs::invalid;
 use crate::types::{BalancerCommand, ConfigFault, ControllerError, ControllerReply, PartitionMove};
@@ -51,26 +50,17 @@ pub fn check_settings(settings: &BalancerSettings) -> Result<(), ControllerError
 }
 
 pub(super) fn plan(situation: Situation<'_>, command: &BalancerCommand) -> Plan {
-    let level = situation.image.feature_level;
-    if level < BALANCER_LEVEL {
-        let why = format!(
-            "the balancer cannot be used yet: {}",
-            upgrade_hint(BALANCER_LEVEL, level)
-        );
-        return Err(ControllerError::InvalidFeatureLevel { why });
-    }
-
     match command {
         BalancerCommand::Update { expected, state } => update(situation.image, expected, state),
         BalancerCommand::Move(order) => move_partition(situation, order),
     }
 }
 
-/// Returns the record that turns the automatic mode on in a new cluster, if its feature level allows that.
-pub(super) fn initial_record(feature_level: u32) -> Option<MetadataRecord> {
+/// Returns the record that turns the automatic mode on in a new cluster.
+pub(super) fn initial_record() -> MetadataRecord {
     let mut state = BalancerState::default();
     state.settings.is_automatic = true;
-    (feature_level >= BALANCER_LEVEL).then_some(MetadataRecord::Balancer(state))
+    MetadataRecord::Balancer(state)
 }
 
 fn update(image: &MetadataImage, expected: &BalancerState, state: &BalancerState) -> Plan {

@@ -1,10 +1,8 @@
 //! The broker configs that can change at runtime, under Kafka's names. All others come from flags and the configuration
 //! file.
 
-use super::feature_levels::upgrade_hint;
 use super::situation::{Plan, check_value_length};
 use crate::image::MetadataImage;
-use crate::limits::{MOVES_LEVEL, RECOVERY_LEVEL};
 use crate::topic_configs::{ConfigDefault, ConfigKey, ConfigKind, ValidValues, invalid};
 use crate::types::{ConfigFault, ControllerError, ControllerReply};
 use alloc::collections::BTreeMap;
@@ -133,7 +131,7 @@ pub(super) fn alter(
         } else {
             ConfigFault::NotSettable
         };
-        check(name, value, image.feature_level).map_err(|why| invalid(name, value, fault(why)))?;
+        check(name, value).map_err(|why| invalid(name, value, fault(why)))?;
         configs.insert(name.clone(), value.clone());
     }
 
@@ -141,16 +139,7 @@ pub(super) fn alter(
     Ok((record.into_iter().collect(), ControllerReply::Done))
 }
 
-fn check(name: &str, value: &str, feature_level: u32) -> Result<(), String> {
-    let needed = if name == LEADER_PRIORITY.name {
-        RECOVERY_LEVEL
-    } else {
-        MOVES_LEVEL
-    };
-    if feature_level < needed {
-        return Err(upgrade_hint(needed, feature_level));
-    }
-
+fn check(name: &str, value: &str) -> Result<(), String> {
     let Some(key) = BROKER_CONFIG_KEYS.iter().find(|key| key.name == name) else {
         let names = BROKER_CONFIG_KEYS.map(|key| key.name).join(", ");
         return Err(format!(

@@ -2,13 +2,12 @@
 //! chooses the metadata group's voters.
 
 use super::broker_configs::{cordon, is_cordoned};
-use super::feature_levels::upgrade_hint;
 use super::rebuilds;
 pub use super::situation::Quorum;
 use super::situation::{Plan, Situation, at_most, at_most_bytes};
 use crate::config::Joined;
 use crate::image::MetadataVoters;
-use crate::limits::{MACHINES_LEVEL, METADATA_VOTERS, MOVES_LEVEL};
+use crate::limits::METADATA_VOTERS;
 use crate::topic_configs::machines::check_name;
 use crate::types::{ControllerError, ControllerReply, Removal};
 use alloc::collections::BTreeSet;
@@ -22,22 +21,6 @@ use raftline_proto::ordering::Order;
 
 pub(super) fn register(situation: Situation<'_>, broker: &BrokerRecord) -> Plan {
     let image = situation.image;
-    // Older brokers cannot read a rack or machines. The broker registers again once the upgrade is finalized.
-    let rack = broker
-        .rack
-        .clone()
-        .filter(|_| image.feature_level >= MOVES_LEVEL);
-    let machines = if image.feature_level >= MACHINES_LEVEL {
-        broker.machines.clone()
-    } else {
-        BTreeSet::new()
-    };
-    let broker = &BrokerRecord {
-        rack,
-        machines,
-        ..broker.clone()
-    };
-
     let listeners = broker
         .kafka
         .iter()
@@ -145,9 +128,6 @@ pub(super) fn remove(
     } = situation;
 
     let refuse = |why: String| Err(ControllerError::InvalidRemoval { node, why });
-    if image.feature_level < MOVES_LEVEL {
-        return refuse(upgrade_hint(MOVES_LEVEL, image.feature_level));
-    }
     if image.removed.contains(&(node, incarnation)) {
         return Ok((Vec::new(), ControllerReply::Done));
     }
@@ -257,14 +237,11 @@ pub(super) fn set_voter_count(situation: Situation<'_>, wanted: u32) -> Plan {
     let image = situation.image;
     let max = image.brokers.len().min(limits::VOTERS_MAX);
     let is_possible = usize::try_from(wanted).is_ok_and(|wanted| wanted % 2 == 1 && wanted <= max);
-    if image.feature_level < MOVES_LEVEL || !is_possible {
-        let why = match image.feature_level < MOVES_LEVEL {
-            true => upgrade_hint(MOVES_LEVEL, image.feature_level),
-            false => format!(
-                "the voter count must be an odd number from 1 to {max} (the cluster has {} brokers)",
-                image.brokers.len()
-            ),
-        };
+    if !is_possible {
+        let why = format!(
+            "the voter count must be an odd number from 1 to {max} (the cluster has {} brokers)",
+            image.brokers.len()
+        );
         return Err(ControllerError::InvalidVoters { asked: wanted, why });
     }
 
@@ -358,9 +335,7 @@ fn voters(situation: Situation<'_>, change: VoterChange) -> Option<MetadataRecor
         quorum,
         ..
     } = situation;
-    if image.feature_level < MOVES_LEVEL
-        || (image.metadata_voters.is_none() && quorum.founders.is_empty())
-    {
+    if image.metadata_voters.is_none() && quorum.founders.is_empty() {
         return None;
     }
 

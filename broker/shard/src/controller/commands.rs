@@ -13,9 +13,10 @@ use crate::group::context::Context;
 use crate::group::tail::{Tail, TailBody, TailEntry};
 use crate::image::MetadataImage;
 use crate::limits::{
-    ADDING_REPLICA_WAIT_TIMEOUTS, ADDING_REPLICAS_LEVEL, PARKED_COMMANDS_MAX, PENDING_ENTRIES_MAX,
+    ADDING_REPLICA_WAIT_TIMEOUTS, PARKED_COMMANDS_MAX, PENDING_ENTRIES_MAX,
     PREFERRED_CHECKS_PER_WAIT, REPLICA_ADDITIONS_AT_ONCE,
 };
+use crate::old_formats::floor_record;
 use crate::types::{
     ControllerCommand, ControllerError, ControllerReply, LimitUnit, Removal, RequestId,
 };
@@ -139,7 +140,7 @@ impl Controller {
         let waiting = self.parked.len() + self.unconfirmed.len();
         let is_full =
             waiting >= PARKED_COMMANDS_MAX || context.tail().pending().len() >= PENDING_ENTRIES_MAX;
-        if is_full || self.unrecorded_recovery(context).is_some() {
+        if is_full || self.lacks_first_records(context) {
             return Err(ControllerError::Busy);
         }
 
@@ -199,12 +200,11 @@ impl Controller {
             return Err(recovery::has_majority());
         }
 
-        // Use the uncommitted records too: no majority is left to confirm that the feature level in the log is
-        // committed.
+        // The recovery commits the whole log.
         let image = self.with_pending(context.tail());
         recovery::check_lost(situation(&self.image, context), &image, lost)?;
 
-        let term = recovery::next_epoch(&image, status.term())?;
+        let term = recovery::next_epoch(status.term())?;
         let members =
             recovery::recovered_membership(situation(&image, context), own, status.members());
         context.recover(term, members);
@@ -321,13 +321,7 @@ impl Controller {
     /// Periodically drops brokers that are down from the reassignments that are adding them, if they keep a lost or
     /// corrupt replica from being rebuilt. A broker must have been down at two consecutive checks.
     pub fn unblock_rebuilds<P>(&mut self, context: &mut Context<'_, '_, P>) {
-        let Some(image) = self
-            .planned
-            .as_ref()
-            .filter(|image| image.feature_level >= ADDING_REPLICAS_LEVEL)
-        else {
-            return;
-        };
+        let Some(image) = &self.planned else { return };
 
         let now = context.now().monotonic;
         let alive = context.peers().alive();
@@ -402,11 +396,14 @@ impl Controller {
         }
     }
 
-    /// Proposes the records that a new controller must write before any others: the removal of lost brokers after an
-    /// unsafe recovery, and the id of a new cluster.
+    /// Proposes the records that a new controller must write before any others: the feature level of old data, the
+    /// removal of lost brokers after an unsafe recovery, and the id of a new cluster.
     pub fn propose_first_records<P>(&mut self, context: &mut Context<'_, '_, P>) {
+        let mut records = Vec::from_iter(self.planned().and_then(floor_record));
         if let Some((image, members)) = self.unrecorded_recovery(context) {
-            let records = recovery::completion_records(image, members);
+            records.extend(recovery::completion_records(image, members));
+        }
+        if !records.is_empty() {
             // If the proposal fails as busy, it is retried at the end of the next turn.
             let _proposed = self.append(records, context);
         }
@@ -427,12 +424,17 @@ impl Controller {
 
             let mut records = vec![record];
             if config.balances_new_cluster {
-                records.extend(balancer::initial_record(feature_level));
+                records.push(balancer::initial_record());
             }
 
             // If the proposal fails as busy, the next command retries it.
             let _proposed = self.propose_records(records, context);
         }
+    }
+
+    fn lacks_first_records<P>(&self, context: &Context<'_, '_, P>) -> bool {
+        self.planned().and_then(floor_record).is_some()
+            || self.unrecorded_recovery(context).is_some()
     }
 
     fn unrecorded_recovery<'a, P>(
@@ -444,18 +446,18 @@ impl Controller {
         recovery::is_under_way(image, members).then_some((image, members))
     }
 
-    /// Proposes `records` as one entry. Fails while an unsafe recovery has started but is not yet recorded in the
-    /// metadata. If the brokers of the lost majority returned, they could mistake an entry written in that interval for
-    /// an entry of their own log.
+    /// Proposes `records` as one entry. Fails until [`Self::propose_first_records`] has succeeded. If the brokers of a
+    /// lost majority returned, they could mistake an entry from before the recovery's records for one of their own log.
     fn propose_records<P>(
         &mut self,
         records: Vec<MetadataRecord>,
         context: &mut Context<'_, '_, P>,
     ) -> Result<EntryId, ControllerError> {
-        match self.unrecorded_recovery(context) {
-            Some(_) => Err(ControllerError::Busy),
-            None => self.append(records, context),
+        if self.lacks_first_records(context) {
+            return Err(ControllerError::Busy);
         }
+
+        self.append(records, context)
     }
 
     fn append<P>(

@@ -2,10 +2,9 @@
 //! support the new level. It is never lowered, because data written since would be unreadable.
 
 use super::situation::{Plan, Situation};
-use crate::limits::{FEATURE_LEVEL_MAX, SNAPSHOT_LEVEL};
+use crate::limits::{FEATURE_LEVEL_MAX, FEATURE_LEVEL_MIN};
 use crate::types::Condition;
 use crate::types::{ControllerError, ControllerReply};
-pub use crate::upgrade_hint::upgrade_hint;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::string::String;
@@ -20,21 +19,11 @@ pub fn initial_level(alive: &BTreeSet<NodeId>, conditions: &BTreeMap<NodeId, Con
     let known = alive
         .iter()
         .filter_map(|node| conditions.get(node))
-        .map(level_of);
+        .map(|condition| condition.feature_level_max);
     known
         .min()
         .unwrap_or(FEATURE_LEVEL_MAX)
-        .min(FEATURE_LEVEL_MAX)
-}
-
-/// Checks that the feature level allows metadata snapshots. On success, the returned plan has no records.
-pub(super) fn allows_snapshots(situation: Situation<'_>) -> Plan {
-    match situation.image.feature_level {
-        SNAPSHOT_LEVEL.. => Ok((Vec::new(), ControllerReply::Done)),
-        level => Err(ControllerError::InvalidFeatureLevel {
-            why: upgrade_hint(SNAPSHOT_LEVEL, level),
-        }),
-    }
+        .clamp(FEATURE_LEVEL_MIN, FEATURE_LEVEL_MAX)
 }
 
 /// Plans raising the cluster's feature level to `asked`. Zero means the highest level that all brokers support.
@@ -76,7 +65,7 @@ pub(super) fn raise(situation: Situation<'_>, asked: u32) -> Plan {
         return Err(ControllerError::Busy);
     }
 
-    let known = |node: &NodeId| conditions.get(node).map_or(1, level_of);
+    let known = |node: &NodeId| conditions[node].feature_level_max;
     let newest = image
         .brokers
         .keys()
@@ -120,11 +109,6 @@ pub(super) fn raise(situation: Situation<'_>, asked: u32) -> Plan {
 fn cannot_change(why: &str) -> ControllerError {
     let why = format!("the cluster's feature level cannot be changed: {why}");
     ControllerError::InvalidFeatureLevel { why }
-}
-
-/// Returns the highest feature level that a broker supports. Old versions that report no level support level 1.
-fn level_of(condition: &Condition) -> u32 {
-    condition.feature_level_max.max(1)
 }
 
 #[cfg(test)]
@@ -208,49 +192,44 @@ mod tests {
 
     #[test]
     fn the_level_is_raised_only_if_all_brokers_support_it() {
-        for level in [0, 2] {
-            assert_eq!(asked(1, &[Some(2), Some(2), Some(3)], level), Ok((true, 2)));
-            assert_eq!(
-                asked(2, &[Some(2), Some(2), Some(3)], level),
-                Ok((false, 2))
-            );
+        for level in [0, 18] {
+            let known = [Some(18), Some(18), Some(19)];
+            assert_eq!(asked(17, &known, level), Ok((true, 18)));
+            assert_eq!(asked(18, &known, level), Ok((false, 18)));
         }
 
-        assert_eq!(
-            asked(1, &[Some(2), Some(0), Some(2)], 0),
-            Ok((false, 1)),
-            "an older broker reports no level"
-        );
+        let mixed = [Some(18), Some(17), Some(17)];
+        assert_eq!(asked(17, &mixed, 0), Ok((false, 17)));
 
-        let refused = asked(1, &[Some(2), Some(0), Some(1)], 2).unwrap_err();
+        let refused = asked(17, &mixed, 18).unwrap_err();
         assert!(
-            refused.contains("supported by broker 2, 3 is 1"),
+            refused.contains("supported by broker 2, 3 is 17"),
             "{refused}"
         );
 
-        let refused = asked(1, &[Some(2), None], 0).unwrap_err();
+        let refused = asked(17, &[Some(18), None], 0).unwrap_err();
         assert!(
             refused.contains("broker 2 does not answer, so its supported feature level is unknown"),
             "{refused}"
         );
 
-        let refused = asked(1, &[Some(FEATURE_LEVEL_MAX + 1)], FEATURE_LEVEL_MAX + 1).unwrap_err();
+        let refused = asked(17, &[Some(FEATURE_LEVEL_MAX + 1)], FEATURE_LEVEL_MAX + 1).unwrap_err();
         let newest = format!("supported by the controller is {FEATURE_LEVEL_MAX}");
         assert!(refused.contains(&newest), "{refused}");
         assert!(
-            asked(2, &[Some(2)], 1)
+            asked(18, &[Some(18)], 17)
                 .unwrap_err()
-                .contains("the cluster is at feature level 2")
+                .contains("the cluster is at feature level 18")
         );
     }
 
     #[test]
     fn the_level_of_a_stopping_process_decides_nothing() {
-        for old_level in [1, 2] {
-            let known = [Some(2), Some(2), Some(old_level)];
+        for old_level in [17, 18] {
+            let known = [Some(18), Some(18), Some(old_level)];
 
             assert_eq!(
-                asked_while_stopping(Some(NodeId(3)), 1, &known, 0),
+                asked_while_stopping(Some(NodeId(3)), 17, &known, 0),
                 Err(format!("{}", ControllerError::Busy))
             );
         }
@@ -277,10 +256,10 @@ mod tests {
 
         assert_eq!(level(&[]), FEATURE_LEVEL_MAX);
         assert_eq!(
-            level(&[(1, 2), (2, 9), (3, 0)]),
-            2,
+            level(&[(1, 18), (2, 19), (3, 17)]),
+            18,
             "a broker that is down is ignored"
         );
-        assert_eq!(level(&[(1, 2), (2, 0)]), 1);
+        assert_eq!(level(&[(1, 18), (2, 17)]), 17);
     }
 }

@@ -3,20 +3,17 @@
 pub mod authors;
 mod inert;
 
-use super::feature_levels::upgrade_hint;
 use super::situation::{Plan, at_most, at_most_bytes, check_value_length};
 use super::topic_names::check_topic_name;
 use crate::image::{MetadataImage, TopicImage};
-use crate::limits::{
-    CONFIGURED_GROUPS_MAX, SHARE_GROUP_ID_BYTES_MAX, SHARES_LEVEL, UNFINISHED_RECORDS_MAX,
-};
+use crate::limits::{CONFIGURED_GROUPS_MAX, SHARE_GROUP_ID_BYTES_MAX, UNFINISHED_RECORDS_MAX};
 use crate::topic_configs::table::DEAD_LETTERS_ENABLE;
 use crate::topic_configs::{Cleanup, ConfigDefault, ConfigKey, ConfigKind, ValidValues, invalid};
 use crate::types::{ConfigFault, ControllerReply};
 use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::{String, ToString};
-use authors::{AUTHOR, AUTHORS_LEVEL, is_author};
+use authors::{AUTHOR, is_author};
 use core::fmt;
 use core::time::Duration;
 use raftline_proto::limits::TEXT_BYTES_MAX;
@@ -198,7 +195,7 @@ pub(super) fn alter(
             continue;
         };
 
-        if name == AUTHOR && image.feature_level >= AUTHORS_LEVEL {
+        if name == AUTHOR {
             at_most_bytes(
                 "length of the user's name, groups and address",
                 value.len(),
@@ -282,9 +279,6 @@ pub(super) fn alter(
 }
 
 fn check(image: &MetadataImage, group: &str, key: &ConfigKey, value: &str) -> Result<(), String> {
-    if image.feature_level < SHARES_LEVEL {
-        return Err(upgrade_hint(SHARES_LEVEL, image.feature_level));
-    }
     if group.is_empty() {
         return Err("the group id is empty. Name the group to configure".into());
     }

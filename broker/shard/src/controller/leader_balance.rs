@@ -9,7 +9,7 @@ use super::broker_configs::{leader_priority, preferred_leader};
 use super::internal_topics::is_internal;
 use super::reassignment::with_target_replicas;
 use crate::image::{MetadataImage, TopicImage};
-use crate::limits::{BALANCING_LEVEL, PREFERRED_AT_ONCE};
+use crate::limits::PREFERRED_AT_ONCE;
 use crate::types::Pinning;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -62,9 +62,6 @@ fn pass(
     can_lead_later: impl Fn(NodeId) -> bool,
 ) -> Improvement {
     let mut improvement = Improvement::default();
-    if image.feature_level < BALANCING_LEVEL {
-        return improvement;
-    }
 
     let mut of_all = LeaderCounts::default();
     for topic in image.topics.iter() {
@@ -123,7 +120,7 @@ fn pass(
 }
 
 /// Returns the record that pins or unpins these partitions. The controller never changes the preferred leader of a
-/// pinned partition. Returns `None` if nothing changes or the feature level is too low.
+/// pinned partition. Returns `None` if nothing changes.
 pub(super) fn pin(
     image: &MetadataImage,
     id: TopicId,
@@ -141,13 +138,11 @@ pub(super) fn pin(
     };
     let partitions: Vec<PartitionIndex> = partitions.filter(is_news).collect();
 
-    (image.feature_level >= BALANCING_LEVEL && !partitions.is_empty()).then_some(
-        MetadataRecord::LeadersPinned {
-            id,
-            partitions,
-            is_pinned,
-        },
-    )
+    (!partitions.is_empty()).then_some(MetadataRecord::LeadersPinned {
+        id,
+        partitions,
+        is_pinned,
+    })
 }
 
 /// Returns the partitions whose preferred leader the controller may change. It skips a partition if an operator chose

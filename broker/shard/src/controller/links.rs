@@ -6,11 +6,10 @@ use super::access;
 use super::situation::{Plan, Situation, at_most};
 use crate::image::MetadataImage;
 use crate::image::links::takes_effect;
-use crate::limits::{LINK_COMMAND_TOPICS_MAX, LINKS_LEVEL, LINKS_MAX};
+use crate::limits::{LINK_COMMAND_TOPICS_MAX, LINKS_MAX};
 use crate::types::{
     Adoption, ControllerError, ControllerReply, DisplayName, LinkAction, LinkCommand,
 };
-use crate::upgrade_hint::upgrade_hint;
 use alloc::format;
 use alloc::string::String;
 use alloc::sync::Arc;
@@ -25,19 +24,11 @@ use raftline_proto::payload::encode_metadata;
 type Records = Result<Vec<MetadataRecord>, ControllerError>;
 
 /// Validates the parts of a command that do not depend on the cluster's links and topics. A broker calls this before
-/// it forwards the command, because a controller of an earlier release could not decode it.
+/// it forwards the command, because the controller could not decode an oversized one.
 ///
 /// # Errors
-/// Fails if the feature level is too low, or the command has an invalid or oversized value.
-pub fn check_command(command: &LinkCommand, feature_level: u32) -> Result<(), ControllerError> {
-    if feature_level < LINKS_LEVEL {
-        let why = format!(
-            "cluster links cannot be used yet: {}",
-            upgrade_hint(LINKS_LEVEL, feature_level)
-        );
-        return Err(ControllerError::InvalidFeatureLevel { why });
-    }
-
+/// Fails if the command has an invalid or oversized value.
+pub fn check_command(command: &LinkCommand) -> Result<(), ControllerError> {
     match &command.action {
         LinkAction::Create { record, adopted } => {
             check_record(command, record)?;
@@ -63,7 +54,7 @@ pub fn check_command(command: &LinkCommand, feature_level: u32) -> Result<(), Co
 pub(super) fn plan(situation: Situation<'_>, command: &LinkCommand) -> Plan {
     let image = situation.image;
     let name = command.link.as_str();
-    check_command(command, image.feature_level)?;
+    check_command(command)?;
 
     let records = match &command.action {
         LinkAction::Create { record, adopted } => create(image, record, adopted)?,

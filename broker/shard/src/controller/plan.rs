@@ -18,9 +18,7 @@ use crate::image::{MetadataImage, TopicImage};
 use crate::limits::{CLUSTER_PARTITIONS_MAX, DEFAULT_REPLICATION_LEVEL, PRODUCER_IDS_BLOCK};
 use crate::topic_configs::defaults::{DEFAULT_REPLICATION, fallback_of};
 use crate::topic_configs::links::check_read_only;
-use crate::topic_configs::{
-    check_config, check_config_combination, check_config_level, check_config_name,
-};
+use crate::topic_configs::{check_config, check_config_combination, check_config_name};
 use crate::topic_configs::{machines, tables, tiers};
 use crate::types::{ControllerCommand, ControllerError, ControllerReply, Pinning};
 use alloc::borrow::ToOwned;
@@ -183,7 +181,7 @@ pub fn plan(situation: Situation<'_>, command: &ControllerCommand) -> Plan {
                 ControllerReply::ProducerId(id),
             ))
         }
-        ControllerCommand::SnapshotMetadata => feature_levels::allows_snapshots(situation),
+        ControllerCommand::SnapshotMetadata => Ok((Vec::new(), ControllerReply::Done)),
         ControllerCommand::RaiseFeatureLevel { level } => feature_levels::raise(situation, *level),
         ControllerCommand::ChangeSchemas {
             expected_subjects: judged,
@@ -267,7 +265,7 @@ pub(super) fn create_topic(
     }
 
     check_total(image, count)?;
-    let configs = &machines::completed(configs, count, image.feature_level)?;
+    let configs = &machines::completed(configs, count)?;
     for replicas in assignment {
         check_machine(image, machine, replicas).map_err(invalid_assignment)?;
     }
@@ -280,10 +278,9 @@ pub(super) fn create_topic(
 
     for (name, value) in configs {
         check_config(name, value)?;
-        check_config_level(name, value, image.feature_level)?;
     }
 
-    let mut configs = tables::completed(configs, count, image.feature_level)?;
+    let mut configs = tables::completed(configs, count)?;
     check_config_combination(&configs, replication)?;
     internal_topics::check_created(name, &configs)?;
     check_read_only(&configs, internal_topics::is_internal(name))?;
@@ -358,7 +355,6 @@ pub(super) fn alter_topic(
             _ if fallback_of(name).is_some() && configs.contains_key(name) => {}
             Some(value) => {
                 check_config(name, value)?;
-                check_config_level(name, value, image.feature_level)?;
                 configs.insert(name.clone(), value.clone());
             }
             None if name == DEFAULT_REPLICATION => check_config_name(name)?,

@@ -3,11 +3,9 @@
 //! leader performs the membership changes and reports when they are done.
 
 use super::backups::check_bucket;
-use super::feature_levels::upgrade_hint;
 use super::placement::{check_capacity, check_machine, check_registered, invalid_assignment};
 use super::situation::{Plan, Situation, find_topic};
 use crate::image::TopicImage;
-use crate::limits::{MOVES_LEVEL, RECOVERY_LEVEL};
 use crate::topic_configs::check_config_combination;
 use crate::topic_configs::machines::machine_of;
 use crate::types::{ControllerError, ControllerReply};
@@ -59,13 +57,6 @@ pub(super) fn reassigned(
     let image = situation.image;
     let name = topic.name.as_str();
     let partition = find_partition(topic, index)?;
-    if image.feature_level < MOVES_LEVEL {
-        let why = format!(
-            "replicas cannot be moved yet: {}",
-            upgrade_hint(MOVES_LEVEL, image.feature_level)
-        );
-        return Err(ControllerError::InvalidFeatureLevel { why });
-    }
 
     if let Some(UnsafeRecovery {
         survivor: Some(node),
@@ -117,8 +108,7 @@ pub(super) fn reassigned(
     let mut placed = with_target_replicas(partition, &wanted);
     if let Some(changes) = &mut placed.changes {
         changes.returning.clear();
-        changes.witnesses =
-            witnesses(partition, &wanted, witness, image.feature_level).map_err(refused)?;
+        changes.witnesses = witnesses(partition, &wanted, witness).map_err(refused)?;
     }
 
     if placed != *partition
@@ -154,7 +144,6 @@ fn witnesses(
     partition: &PartitionRecord,
     wanted: &[NodeId],
     new: Option<NodeId>,
-    feature_level: u32,
 ) -> Result<Vec<NodeId>, String> {
     let ReplicaChanges {
         mut witnesses,
@@ -163,10 +152,6 @@ fn witnesses(
     } = changes_of(partition);
 
     if let Some(node) = new.filter(|node| !witnesses.contains(node)) {
-        if feature_level < RECOVERY_LEVEL {
-            return Err(upgrade_hint(RECOVERY_LEVEL, feature_level));
-        }
-
         if !wanted.contains(&node) {
             return Err(format!(
                 "broker {node} cannot be a witness, because it is not in the new replica list. Add it there"
@@ -394,12 +379,12 @@ mod tests {
     }
 
     /// Returns an image with five brokers, and one partition on the first three.
-    fn image(feature_level: u32) -> MetadataImage {
+    fn image() -> MetadataImage {
         let mut image = MetadataImage::default();
         let cluster = MetadataRecord::Cluster {
             id: ClusterId(1),
             name: "c".into(),
-            feature_level,
+            feature_level: FEATURE_LEVEL_MAX,
         };
 
         let broker = |node| {
@@ -506,7 +491,7 @@ mod tests {
 
     #[test]
     fn a_leaving_replica_stays_until_the_group_has_settled() {
-        let mut image = image(FEATURE_LEVEL_MAX);
+        let mut image = image();
         assert_eq!(wants(&mut image, &[4, 1, 2]), Ok(1));
         assert_eq!(
             told(&image),
@@ -528,7 +513,7 @@ mod tests {
 
     #[test]
     fn changing_or_cancelling_a_reassignment_keeps_track_of_every_copy() {
-        let mut image = image(FEATURE_LEVEL_MAX);
+        let mut image = image();
         wants(&mut image, &[4, 5]).expect("possible");
         wants(&mut image, &[1, 5]).expect("possible");
         assert_eq!(
@@ -562,14 +547,13 @@ mod tests {
 
     #[test]
     fn invalid_reassignments_are_rejected() {
-        let mut image = image(FEATURE_LEVEL_MAX);
+        let mut image = image();
         for wrong in [&[1, 1][..], &[1, 9], &[1, 2, 3, 4, 5, 6, 7, 8, 9, 10]] {
             assert!(wants(&mut image, wrong).is_err(), "{wrong:?}");
         }
         let nowhere =
             |situation: Situation<'_>| place(situation, "t", PartitionIndex(1), &nodes(&[1]), None);
         assert!(decide(&mut image, nowhere).is_err());
-        assert!(wants(&mut self::image(MOVES_LEVEL - 1), &[1, 2]).is_err());
         assert_eq!(told(&image)[0], nodes(&[1, 2, 3]));
     }
 }

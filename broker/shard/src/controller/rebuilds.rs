@@ -5,7 +5,7 @@
 use super::reassignment::{changes_of, find_partition, placement_records, with_target_replicas};
 use super::situation::{Plan, Situation};
 use crate::image::{MetadataImage, TopicImage};
-use crate::limits::ADDING_REPLICAS_LEVEL;
+use crate::old_formats::ADDING_REPLICAS_LEVEL;
 use crate::topic_configs::machines::machine_of;
 use crate::types::{ControllerReply, RebuildStep, Removal, ReplicaFate};
 use alloc::boxed::Box;

@@ -1,12 +1,11 @@
 //! Plans unsafe recovery, in which an operator orders a Raft group that has lost its majority to continue from one
 //! surviving replica (docs/decisions/0026). Entries that only the other replicas hold are lost.
 
-use super::feature_levels::upgrade_hint;
 use super::placement::check_machine;
 use super::reassignment::{changes_of, find_partition, placement_records, with_target_replicas};
 use super::situation::{Plan, Situation, find_topic};
 use crate::image::MetadataImage;
-use crate::limits::{PRODUCER_IDS_BLOCK, RECOVERY_LEVEL, RECOVERY_TERMS};
+use crate::limits::{PRODUCER_IDS_BLOCK, RECOVERY_TERMS};
 use crate::topic_configs::machines::machine_of;
 use crate::types::{ControllerError, ControllerReply};
 use alloc::format;
@@ -58,7 +57,7 @@ pub(super) fn recover_partition(
     let (epoch, last) = before
         .recovery
         .map_or((0, Term::ZERO), |last| (last.epoch, last.term));
-    let term = next_epoch(situation.image, term.max(last).max(before.settled))?;
+    let term = next_epoch(term.max(last).max(before.settled))?;
     let mut next = with_target_replicas(partition, &[survivor]);
     let changes = next.changes.get_or_insert_default();
     if changes.returning.is_empty() {
@@ -96,11 +95,7 @@ pub(super) fn recover_partition(
 
 /// Returns the Raft term in which a group continues after an unsafe recovery in `term`. The new term is far above any
 /// that the lost replicas could reach by elections if they returned.
-pub(super) fn next_epoch(image: &MetadataImage, term: Term) -> Result<Term, ControllerError> {
-    if image.feature_level < RECOVERY_LEVEL {
-        return Err(refused(upgrade_hint(RECOVERY_LEVEL, image.feature_level)));
-    }
-
+pub(super) fn next_epoch(term: Term) -> Result<Term, ControllerError> {
     if term.0 > TERM_MAX - 2 * RECOVERY_TERMS {
         return Err(refused(
             "no further recovery is possible, because each one raises the Raft term, which has reached its \

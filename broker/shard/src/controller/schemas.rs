@@ -2,15 +2,12 @@
 //! against its view of the subjects. This module checks that those subjects are unchanged, and that ids and references
 //! stay consistent.
 
-use super::feature_levels;
 use super::situation::{Plan, at_most, at_most_bytes, check_value_length};
 use crate::image::MetadataImage;
 use crate::image::schemas::{
     Schemas, SubjectImage, VERSION_BYTES, context_of, qualified, schema_bytes, subject_bytes,
 };
-use crate::limits::{
-    SCHEMA_CONTEXTS_MAX, SCHEMAS_BYTES_MAX, SCHEMAS_LEVEL, SUBJECT_VERSIONS_MAX, SUBJECTS_MAX,
-};
+use crate::limits::{SCHEMA_CONTEXTS_MAX, SCHEMAS_BYTES_MAX, SUBJECT_VERSIONS_MAX, SUBJECTS_MAX};
 use crate::types::{ControllerError, ControllerReply, LimitUnit, SchemaChange};
 use alloc::borrow::ToOwned;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -28,14 +25,6 @@ pub(super) fn plan(
     judged: &BTreeMap<String, SubjectImage>,
     change: &SchemaChange,
 ) -> Plan {
-    if image.feature_level < SCHEMAS_LEVEL {
-        let why = format!(
-            "schemas cannot be stored yet: {}",
-            feature_levels::upgrade_hint(SCHEMAS_LEVEL, image.feature_level)
-        );
-        return Err(ControllerError::InvalidFeatureLevel { why });
-    }
-
     let schemas = &image.schemas;
     let nothing = SubjectImage::default();
     let is_same = |(subject, judged): (&String, &SubjectImage)| {

@@ -8,7 +8,7 @@ use crate::group::tail::{TailBody, TailEntry};
 use crate::group_ranges::GroupRanges;
 use crate::image::schemas::SubjectVersion;
 use crate::image::{MetadataImage, Schemas, TopicImage};
-use crate::limits::{FEATURE_LEVEL_MAX, SNAPSHOT_LEVEL, SNAPSHOT_PART_BYTES};
+use crate::limits::{FEATURE_LEVEL_MAX, SNAPSHOT_PART_BYTES};
 use crate::types::ApplyError;
 use crate::types::{DiskSpace, Effect, RemovalReason, Trim};
 use alloc::string::ToString;
@@ -119,7 +119,7 @@ impl Controller {
         let Some(image) = self.planned() else { return };
         let is_due =
             self.snapshots.changes >= context.config().snapshot_after.max(image_weight(image));
-        if is_due && image.feature_level >= SNAPSHOT_LEVEL {
+        if is_due {
             self.snapshot(context);
         }
     }

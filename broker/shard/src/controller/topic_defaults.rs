@@ -4,12 +4,11 @@ mod inheritance;
 
 use super::situation::{Plan, Situation, check_value_length};
 use crate::image::TopicImage;
-use crate::limits::{TOPIC_DEFAULT_BYTES_MAX, TOPIC_DEFAULTS_LEVEL, TOPIC_OPTIONS_LEVEL};
+use crate::limits::{TOPIC_DEFAULT_BYTES_MAX, TOPIC_OPTIONS_LEVEL};
 use crate::topic_configs::defaults::{SYNONYMS, topic_key};
 use crate::topic_configs::options::TopicOptions;
 use crate::topic_configs::{capped, check_config_combination, invalid, tiers};
 use crate::types::{ConfigFault, ControllerReply};
-use crate::upgrade_hint::upgrade_hint;
 use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
@@ -30,7 +29,7 @@ pub(super) fn alter(situation: Situation<'_>, changes: &BTreeMap<String, Option<
         };
 
         check_value_length(name, value, TOPIC_DEFAULT_BYTES_MAX)?;
-        check(name, value, image.feature_level).map_err(|fault| invalid(name, value, fault))?;
+        check(name, value).map_err(|fault| invalid(name, value, fault))?;
         configs.insert(name.clone(), value.clone());
     }
 
@@ -77,18 +76,12 @@ pub(super) fn follow_options(
     Some(MetadataRecord::TopicDefaults { configs })
 }
 
-fn check(name: &str, value: &str, feature_level: u32) -> Result<(), ConfigFault> {
+fn check(name: &str, value: &str) -> Result<(), ConfigFault> {
     let Some(key) = topic_key(name) else {
         let names = SYNONYMS.map(|(synonym, _)| synonym).join(", ");
         let why = format!("only the defaults of topic configs can be set cluster-wide: {names}");
         return Err(ConfigFault::NotSettable(why));
     };
 
-    if feature_level < TOPIC_DEFAULTS_LEVEL {
-        let why = upgrade_hint(TOPIC_DEFAULTS_LEVEL, feature_level);
-        return Err(ConfigFault::Value(why));
-    }
-
-    key.check(value).map_err(ConfigFault::Value)?;
-    capped::check_level(key.name, value, feature_level).map_err(ConfigFault::Value)
+    key.check(value).map_err(ConfigFault::Value)
 }

@@ -5,7 +5,7 @@
 //! 3. The read proceeds when the replica has applied that index.
 
 use super::{Group, Stage, Turn};
-use crate::limits::{PARKED_QUERIES_MAX, RECOVERY_LEVEL};
+use crate::limits::PARKED_QUERIES_MAX;
 use crate::types::{Assurance, Effect, FetchError, Reply, RequestId, SideMessage};
 use raftline_proto::ids::{GroupId, Index, NodeId, Term};
 use raftline_proto::time::Monotonic;
@@ -47,9 +47,6 @@ impl Group {
             return false;
         };
         raft.has_lease(turn.now.monotonic, drift)
-            && raft
-                .peers()
-                .all(|peer| turn.peers.supports_level(peer.node, RECOVERY_LEVEL))
     }
 
     /// Replies to `request` once this replica has applied every entry that is committed now.
@@ -102,10 +99,6 @@ impl Group {
         }
     }
 
-    pub fn has_waiting_reads(&self) -> bool {
-        !self.barriers.is_empty()
-    }
-
     fn wait<P>(&mut self, reader: Reader, turn: &Turn<'_, P>) {
         let deadline = turn.now.monotonic + turn.config.timings.election_max * 2;
         self.barriers.push(Barrier {
@@ -132,7 +125,6 @@ impl Group {
             if let Ok(round) = raft.confirm(turn.outputs) {
                 barrier.awaits = Awaited::Majority(term, round);
             } else if let (Some(leader), Reader::Client(request)) = (raft.leader(), barrier.reader)
-                && turn.peers.supports_level(leader, RECOVERY_LEVEL)
             {
                 // The ticket is unique, because each request is sent at most once per term.
                 let fresh = turn

@@ -9,7 +9,6 @@
 //! shown that the other replicas form a majority.
 
 use super::{Group, Stage, Turn};
-use crate::limits::RECOVERY_LEVEL;
 use crate::types::{Effect, RepairOrder, RepairOutcome, SideMessage};
 use alloc::vec::Vec;
 use raftline_proto::ids::{EntryRange, GroupId, NodeId};
@@ -224,10 +223,7 @@ impl Group {
 }
 
 fn send<P>(group: GroupId, nodes: &[NodeId], message: SideMessage, turn: &mut Turn<'_, P>) {
-    let understand = nodes
-        .iter()
-        .filter(|node| turn.peers.supports_level(**node, RECOVERY_LEVEL));
-    turn.effects.extend(understand.map(|to| Effect::SendSide {
+    turn.effects.extend(nodes.iter().map(|to| Effect::SendSide {
         group,
         to: *to,
         message,

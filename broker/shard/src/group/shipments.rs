@@ -10,7 +10,7 @@
 //! lacks the last of them. The leader counts them only once the follower acknowledges them.
 
 use super::{Group, Replayed, Stage, Turn};
-use crate::limits::{RECOVERY_LEVEL, SHIPPED_AT_ONCE, SHIPPING_FAILURES_MAX};
+use crate::limits::{SHIPPED_AT_ONCE, SHIPPING_FAILURES_MAX};
 use crate::pacer::MESSAGE_BYTES_MAX;
 use crate::types::{DiskSpace, Effect, RepairOrder, SegmentChunk, ShipOrder, SideMessage};
 use alloc::vec::Vec;
@@ -172,7 +172,6 @@ impl Group {
         if !may_need_files(from, previous, compacted)
             || raft.commit() <= from
             || self.is_witness(to)
-            || !turn.peers.supports_level(to, RECOVERY_LEVEL)
         {
             return false;
         }

@@ -13,7 +13,6 @@
 use super::Partition;
 use crate::group::context::Context;
 use crate::group::tail::TailBody;
-use crate::limits::ADDING_REPLICAS_LEVEL;
 use crate::types::{ControllerCommand, Effect, RebuildStep, ReplicaFate};
 use alloc::boxed::Box;
 use raftline_proto::command::Command;
@@ -36,12 +35,10 @@ pub(crate) struct AddingReplica {
 
 impl Partition {
     /// Updates the list of replicas that a reassignment is adding, from the metadata.
-    pub fn place(&mut self, partition: &PartitionRecord, feature_level: u32) {
-        let changes = partition
-            .changes
-            .as_deref()
-            .filter(|_| feature_level >= ADDING_REPLICAS_LEVEL);
-        let Some(changes) = changes else { return };
+    pub fn place(&mut self, partition: &PartitionRecord) {
+        let Some(changes) = partition.changes.as_deref() else {
+            return;
+        };
 
         let before = |node| self.adding_replicas.iter().find(|known| known.node == node);
         let with_records = partition

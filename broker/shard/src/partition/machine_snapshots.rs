@@ -5,7 +5,6 @@
 use super::Partition;
 use super::produce::{Receipt, not_proposed, refuse};
 use crate::group::context::Context;
-use crate::limits::SNAPSHOT_LEVEL;
 use crate::types::{DiskSpace, Effect, ProduceError, Reply, RequestId, SnapshotWrite};
 use alloc::vec::Vec;
 use raftline_proto::command::Command;
@@ -69,12 +68,7 @@ impl MachineSnapshots {
 impl Partition {
     /// Appends one part of the snapshot of the partition's state machine, such as the group coordinator. The reply has
     /// the same form as for a produce request.
-    pub fn write_snapshot<P>(
-        &mut self,
-        write: SnapshotWrite,
-        feature_level: u32,
-        context: &mut Context<'_, '_, P>,
-    ) {
+    pub fn write_snapshot<P>(&mut self, write: SnapshotWrite, context: &mut Context<'_, '_, P>) {
         let SnapshotWrite {
             request,
             in_term,
@@ -98,9 +92,7 @@ impl Partition {
                         free_bytes,
                         reserve_bytes,
                     }),
-                    DiskSpace::Enough => {
-                        (feature_level < SNAPSHOT_LEVEL).then_some(ProduceError::Busy)
-                    }
+                    DiskSpace::Enough => None,
                 }
             }
             Some(status) => Some(status.not_leader_produce()),

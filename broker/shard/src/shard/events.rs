@@ -3,7 +3,6 @@
 use super::Shard;
 use crate::controller::Controller;
 use crate::group::context::Context;
-use crate::limits::{LAZY_WRITES_LEVEL, TIERING_LEVEL};
 use crate::partition::fetch::refuse_fetch;
 use crate::partition::produce::refuse;
 use crate::partition::{Partition, copies, delete_records, tiers};
@@ -27,9 +26,7 @@ impl Shard {
                     >= self.config.timings.busy_batches_per_second;
 
                 // The followers of a state machine apply every commit.
-                let holds = is_busy
-                    && produce.in_term.is_none()
-                    && self.image.feature_level >= LAZY_WRITES_LEVEL;
+                let holds = is_busy && produce.in_term.is_none();
                 let ask = |partition: &mut Partition, context: &mut Context<'_, '_, P>| {
                     partition.produce(produce, payload, context);
                     if holds {
@@ -55,12 +52,9 @@ impl Shard {
             }
             Event::Tier(tier) => {
                 let request = tier.request;
-                let is_enabled = self.image.feature_level >= TIERING_LEVEL;
-                if !is_enabled
-                    || !self.with_partition(now, tier.group, effects, |partition, context| {
-                        partition.tier_request(*tier, context);
-                    })
-                {
+                if !self.with_partition(now, tier.group, effects, |partition, context| {
+                    partition.tier_request(*tier, context);
+                }) {
                     effects.push(tiers::answer(request, Err(ProduceError::UnknownGroup)));
                 }
             }
@@ -70,12 +64,9 @@ impl Shard {
                 });
             }
             Event::Fetch(fetch) => {
-                let announces = self.image.feature_level >= LAZY_WRITES_LEVEL;
                 if !self.with_partition(now, fetch.group, effects, |partition, context| {
                     partition.fetch(fetch, context);
-                    if announces {
-                        context.announce_readers();
-                    }
+                    context.announce_readers();
                 }) {
                     effects.push(refuse_fetch(fetch.request, FetchError::UnknownGroup));
                 }
@@ -162,9 +153,8 @@ impl Shard {
             }
             Event::WriteSnapshot(write) => {
                 let request = write.request;
-                let feature_level = self.image.feature_level;
                 if !self.with_partition(now, write.group, effects, |partition, context| {
-                    partition.write_snapshot(write, feature_level, context);
+                    partition.write_snapshot(write, context);
                 }) {
                     effects.push(refuse(request, ProduceError::UnknownGroup));
                 }

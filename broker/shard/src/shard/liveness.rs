@@ -76,15 +76,7 @@ impl Shard {
                 (false, true, _) => Input::PeerUp { node },
                 (true, false, _) => Input::PeerDown { node },
                 (true, true, LivenessChange::Reset) => Input::PeerReset { node },
-                _ => {
-                    // A read that waits for this broker's feature level can be sent now.
-                    if let Some(replica) = self.groups.get_mut(&id)
-                        && replica.group.has_waiting_reads()
-                    {
-                        self.dirty.add(&mut replica.group, Change::Any);
-                    }
-                    continue;
-                }
+                _ => continue,
             };
 
             self.touch(now, id, effects, |replica, turn| replica.step(input, turn));

@@ -6,7 +6,6 @@ use crate::controller::internal_topics::is_internal;
 use crate::group::{Change, Group, Stage};
 use crate::image::{MetadataImage, TopicImage};
 use crate::kind::GroupKind;
-use crate::limits::MOVES_LEVEL;
 use crate::partition::Partition;
 use crate::shard::Shard;
 use crate::topic_configs::Settings;
@@ -70,18 +69,8 @@ impl Shard {
         let before = core::mem::replace(&mut self.image, image.clone());
         if !Arc::ptr_eq(&before.brokers, &image.brokers)
             || before.metadata_voters != image.metadata_voters
-            || before.feature_level != image.feature_level
         {
             self.follow_brokers(&image);
-        }
-
-        if before.feature_level != image.feature_level {
-            // Corrupt replicas may have been waiting for this level to request a rebuild.
-            self.groups.for_each_mut(|replica| {
-                if replica.group.is_closed() {
-                    self.dirty.add(&mut replica.group, Change::Any);
-                }
-            });
         }
 
         if before.recoveries != image.recoveries {
@@ -187,8 +176,7 @@ impl Shard {
     /// metadata even when other brokers are unreachable.
     fn follow_brokers(&mut self, image: &MetadataImage) {
         let group = GroupId::METADATA;
-        if image.feature_level >= MOVES_LEVEL
-            && let Some(replica) = self.groups.get_mut(&group)
+        if let Some(replica) = self.groups.get_mut(&group)
             && replica.group.follow_brokers(image)
         {
             self.dirty.add(&mut replica.group, Change::Any);
@@ -323,7 +311,7 @@ impl Shard {
 
                 let mut new = Partition::new(topic.id, index, settings);
                 new.is_internal = is_internal(&topic.name);
-                new.place(partition, self.image.feature_level);
+                new.place(partition);
                 let kind = GroupKind::Partition(Box::new(new));
                 let mut group = Group::of(partition, preferred, self.config.node, config);
                 if self.image.recoveries > 0 {
@@ -350,7 +338,7 @@ impl Shard {
                 }
 
                 if let Some(placed) = replica.kind.partition_mut() {
-                    placed.place(partition, self.image.feature_level);
+                    placed.place(partition);
                 }
                 self.dirty.add(group, Change::Any);
             }

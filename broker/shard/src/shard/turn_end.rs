@@ -69,7 +69,7 @@ impl Shard {
             effects,
         };
         replica.group.is_dirty = false;
-        replica.end_turn(self.image.feature_level, &mut turn);
+        replica.end_turn(&mut turn);
         self.producer_count.update(replica);
 
         if replica.group.is_of_old_epoch() {

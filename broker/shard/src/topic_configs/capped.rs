@@ -2,16 +2,11 @@
 //! production Kafka cluster often have them, and must also work on a single development broker.
 
 use super::table::{MAX_MESSAGE_BYTES, MIN_INSYNC_REPLICAS};
-use crate::upgrade_hint::upgrade_hint;
 use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use raftline_proto::limits::BATCH_BYTES_MAX;
-
-/// The feature level from which `max.message.bytes` may exceed [`BATCH_BYTES_MAX`]. Older brokers would take such a
-/// value for invalid, and apply the default of 1 MiB.
-pub const CAPPED_MESSAGE_BYTES_LEVEL: u32 = 17;
 
 /// Returns a sentence for each of `configs` that is capped in a topic with this many replicas.
 #[must_use]
@@ -48,27 +43,4 @@ pub const fn replication_warning(replicas: u32) -> Option<&'static str> {
     } else {
         None
     }
-}
-
-/// Returns the value that a cluster at this feature level can store for a broker's option.
-#[must_use]
-pub fn storable(name: &str, value: String, feature_level: u32) -> String {
-    match check_level(name, &value, feature_level) {
-        Ok(()) => value,
-        Err(_) => BATCH_BYTES_MAX.to_string(),
-    }
-}
-
-/// Checks that all brokers can read a topic config's value. The error is the reason for users.
-pub(crate) fn check_level(name: &str, value: &str, feature_level: u32) -> Result<(), String> {
-    let bytes = value.trim().parse::<u32>().unwrap_or(0);
-    if name != MAX_MESSAGE_BYTES.name
-        || bytes <= BATCH_BYTES_MAX
-        || feature_level >= CAPPED_MESSAGE_BYTES_LEVEL
-    {
-        return Ok(());
-    }
-
-    let hint = upgrade_hint(CAPPED_MESSAGE_BYTES_LEVEL, feature_level);
-    Err(format!("for a value above {BATCH_BYTES_MAX}, {hint}"))
 }

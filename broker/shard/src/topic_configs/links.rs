@@ -258,7 +258,7 @@ fn unsupported(key: &ConfigKey, value: &str) -> Unlinkable {
     }
 }
 
-/// A copy gets the limit that takes effect, which every feature level can store.
+/// A copy gets the limit that takes effect.
 const COPIED_MESSAGE_BYTES: ConfigKey = ConfigKey {
     values: ValidValues::Integer {
         min: 1,

@@ -7,9 +7,8 @@ use super::table::{
 };
 use super::tables::{is_table, refusal};
 use super::{ConfigKey, invalid};
-use crate::limits::{MACHINE_NAME_BYTES_MAX, MACHINES_LEVEL};
+use crate::limits::MACHINE_NAME_BYTES_MAX;
 use crate::types::{ConfigFault, ControllerError};
-use crate::upgrade_hint::upgrade_hint;
 use alloc::borrow::ToOwned;
 use alloc::collections::BTreeMap;
 use alloc::format;
@@ -76,23 +75,14 @@ pub(crate) fn check_name(name: &str) -> Result<(), ControllerError> {
 /// Returns the configs that a new topic is stored with.
 ///
 /// # Errors
-/// Fails if a machine's log has a conflicting config or several partitions, or the feature level is too low.
-pub(crate) fn completed(
-    configs: &Configs,
-    partitions: u32,
-    feature_level: u32,
-) -> Result<Configs, ControllerError> {
+/// Fails if a machine's log has a conflicting config or several partitions.
+pub(crate) fn completed(configs: &Configs, partitions: u32) -> Result<Configs, ControllerError> {
     let Some(machine) = machine_of(configs) else {
         return Ok(configs.clone());
     };
 
     check_name(machine)?;
     check_partitions(configs, partitions)?;
-
-    if feature_level < MACHINES_LEVEL {
-        let why = upgrade_hint(MACHINES_LEVEL, feature_level);
-        return Err(refusal(&RAFTLINE_MACHINE, configs, why));
-    }
 
     if is_table(configs) {
         let why = "a table cannot have a state machine. Leave out raftline.table";
@@ -172,22 +162,21 @@ mod tests {
     }
 
     #[test]
-    fn a_machine_needs_its_feature_level_one_partition_and_a_valid_name() {
+    fn a_machine_needs_one_partition_and_a_valid_name() {
         let counter = configs("counter", None);
-        assert!(completed(&counter, 1, MACHINES_LEVEL - 1).is_err());
-        assert!(completed(&counter, 2, MACHINES_LEVEL).is_err());
-        assert!(completed(&configs("a b", None), 1, MACHINES_LEVEL).is_err());
+        assert!(completed(&counter, 2).is_err());
+        assert!(completed(&configs("a b", None), 1).is_err());
 
         let table = with(counter, "raftline.table", "etcd");
-        assert!(completed(&table, 1, MACHINES_LEVEL).is_err());
+        assert!(completed(&table, 1).is_err());
 
         let plain = configs("", None);
-        assert_eq!(completed(&plain, 6, 1), Ok(plain));
+        assert_eq!(completed(&plain, 6), Ok(plain));
     }
 
     #[test]
     fn no_config_can_remove_a_machines_records() {
-        let stored = completed(&configs("counter", None), 1, MACHINES_LEVEL).unwrap();
+        let stored = completed(&configs("counter", None), 1).unwrap();
         let settings = Settings::of(&stored);
         assert_eq!(settings.retention_ms, None);
         assert_eq!(settings.retention_bytes, None);

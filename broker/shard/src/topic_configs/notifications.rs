@@ -12,9 +12,6 @@ use alloc::string::String;
 /// The name of the topic config.
 pub const NOTIFICATIONS: &str = RAFTLINE_TABLE_REDIS_NOTIFICATIONS.name;
 
-/// The feature level from which every leader of a Redis table sends keyspace notifications.
-pub const NOTIFICATIONS_LEVEL: u32 = 17;
-
 /// The selected classes of events and kinds of channel, with one bit for each letter.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct NotificationFlags(u16);
@@ -74,11 +71,6 @@ impl NotificationFlags {
     }
 }
 
-/// Returns whether the cluster must have reached [`NOTIFICATIONS_LEVEL`] for this value of a config.
-pub(super) fn needs_level(name: &str, value: &str) -> bool {
-    name == NOTIFICATIONS && !value.trim().is_empty()
-}
-
 /// Checks that a topic can send the notifications that its configs select.
 ///
 /// # Errors
@@ -109,7 +101,6 @@ const ALL_CLASSES: u16 = (1 << CLASSES) - 1;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::topic_configs::check_config_level;
 
     #[test]
     fn letters_are_reported_as_in_valkey() {
@@ -140,9 +131,5 @@ mod tests {
             configs.insert(NOTIFICATIONS.to_owned(), letters.to_owned());
             assert_eq!(check(&configs).is_ok(), is_valid, "{kind:?} {letters}");
         }
-
-        assert!(check_config_level(NOTIFICATIONS, "Ex", NOTIFICATIONS_LEVEL - 1).is_err());
-        assert!(check_config_level(NOTIFICATIONS, "Ex", NOTIFICATIONS_LEVEL).is_ok());
-        assert!(check_config_level(NOTIFICATIONS, "", NOTIFICATIONS_LEVEL - 1).is_ok());
     }
 }

@@ -315,8 +315,7 @@ pub(super) const RAFTLINE_TABLE_REGIONS: ConfigKey = key(
      sign, as in 8192+, marks a new partition that is still receiving its keys from another partition.",
 );
 
-/// The config that controls whether compressed batches are validated. It may be set at any feature level. That is safe
-/// because older brokers ignore stored configs that they do not know, and never validate compressed batches anyway.
+/// The config that controls whether compressed batches are validated.
 pub(super) const RAFTLINE_VALIDATE_COMPRESSED: ConfigKey = key(
     "raftline.validate.compressed",
     Boolean,

@@ -8,9 +8,8 @@ use super::table::{
     RAFTLINE_TABLE_REGIONS,
 };
 use super::{ConfigKey, invalid, notifications};
-use crate::limits::{REDIS_LEVEL, REGIONS_MAX, TABLES_LEVEL};
+use crate::limits::REGIONS_MAX;
 use crate::types::{ConfigFault, ControllerError};
-use crate::upgrade_hint::upgrade_hint;
 use alloc::borrow::ToOwned;
 use alloc::collections::BTreeMap;
 use alloc::format;
@@ -121,30 +120,13 @@ pub(super) fn default_compaction_lag_ms_max(configs: &Configs) -> Option<i64> {
 /// history in its log unless its creator chose otherwise.
 ///
 /// # Errors
-/// Fails if a table has a conflicting config or several partitions, or the cluster does not support tables yet.
-pub(crate) fn completed(
-    configs: &Configs,
-    partitions: u32,
-    feature_level: u32,
-) -> Result<Configs, ControllerError> {
+/// Fails if a table has a conflicting config or several partitions.
+pub(crate) fn completed(configs: &Configs, partitions: u32) -> Result<Configs, ControllerError> {
     check_regions_unchanged(&Configs::new(), configs)?;
     let mut configs = configs.clone();
     let Some(kind) = TableKind::of(&configs) else {
         return Ok(configs);
     };
-
-    let level = if kind.is_redis() {
-        REDIS_LEVEL
-    } else {
-        TABLES_LEVEL
-    };
-    if feature_level < level {
-        return Err(refusal(
-            &RAFTLINE_TABLE,
-            &configs,
-            upgrade_hint(level, feature_level),
-        ));
-    }
 
     if kind == TableKind::ShardedRedis {
         let too_many = ControllerError::InvalidPartitions {
@@ -266,28 +248,20 @@ mod tests {
     }
 
     #[test]
-    fn a_table_needs_its_feature_level_one_partition_and_compaction() {
-        let refused = |configs, partitions, level| {
-            completed(&configs, partitions, level)
-                .unwrap_err()
-                .to_string()
-        };
-        assert!(
-            refused(TableKind::Etcd.configs(), 1, TABLES_LEVEL - 1).contains("upgrade finalize")
-        );
-        assert!(
-            refused(TableKind::Etcd.configs(), 2, TABLES_LEVEL).contains("exactly one partition")
-        );
+    fn a_table_needs_one_partition_and_compaction() {
+        let refused =
+            |configs, partitions| completed(&configs, partitions).unwrap_err().to_string();
+        assert!(refused(TableKind::Etcd.configs(), 2).contains("exactly one partition"));
 
         let deleting = with(
             TableKind::Etcd.configs(),
             "cleanup.policy",
             "compact,delete",
         );
-        assert!(refused(deleting, 1, TABLES_LEVEL).contains("a table needs the value compact"));
+        assert!(refused(deleting, 1).contains("a table needs the value compact"));
 
         let plain = with(Configs::new(), "raftline.table", "none");
-        assert_eq!(completed(&plain, 6, 1), Ok(plain));
+        assert_eq!(completed(&plain, 6), Ok(plain));
     }
 
     #[test]
@@ -309,7 +283,7 @@ mod tests {
 
     #[test]
     fn a_table_stays_a_compacted_table() {
-        let table = completed(&TableKind::Etcd.configs(), 1, TABLES_LEVEL).unwrap();
+        let table = completed(&TableKind::Etcd.configs(), 1).unwrap();
         assert_eq!(
             check_altered(
                 &table,

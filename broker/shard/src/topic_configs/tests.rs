@@ -269,24 +269,12 @@ fn min_insync_replicas_cannot_exceed_a_majority_unless_that_is_all_replicas() {
 }
 
 #[test]
-fn a_high_message_limit_is_capped_and_stored_only_once_all_brokers_can_read_it() {
+fn a_high_message_limit_is_accepted_and_capped() {
     let name = "max.message.bytes";
-    let level = capped::CAPPED_MESSAGE_BYTES_LEVEL;
+    assert_eq!(check_config(name, "52428800"), Ok(()));
+
     let settings = Settings::of(&configs(&[(name, "52428800")]));
     assert_eq!(settings.message_bytes_max, BATCH_BYTES_MAX);
-
-    for (value, level, stored) in [
-        ("52428800", level, "52428800"),
-        ("52428800", level - 1, "16777216"),
-        ("16777216", level - 1, "16777216"),
-    ] {
-        assert_eq!(check_config(name, value), Ok(()));
-        assert_eq!(
-            check_config_level(name, value, level).is_ok(),
-            value == stored
-        );
-        assert_eq!(capped::storable(name, value.to_owned(), level), stored);
-    }
 }
 
 #[test]
@@ -436,15 +424,4 @@ fn timestamps_may_be_an_hour_ahead_unless_a_limit_is_set() {
         taken(&[(before, "0"), ("message.timestamp.type", "LogAppendTime")]),
         None
     );
-}
-
-#[test]
-fn schema_validation_configs_require_their_feature_level() {
-    let name = "confluent.value.schema.validation";
-    assert_eq!(check_config_level(name, "true", SCHEMAS_LEVEL), Ok(()));
-    assert_eq!(check_config_level("retention.ms", "1", 1), Ok(()));
-    let refused = check_config_level(name, "true", SCHEMAS_LEVEL - 1)
-        .expect_err("older brokers would not validate records");
-    let why = fault(&refused).1.expect("the error has a reason");
-    assert!(why.contains("cluster upgrade finalize"), "{why}");
 }

@@ -121,22 +121,6 @@ pub fn needs_bucket(name: &str, value: &str) -> bool {
         && value.trim().eq_ignore_ascii_case("true")
 }
 
-/// Returns whether older brokers would ignore this value of a config. They accept the defaults and any copy lag.
-pub(super) fn needs_level(name: &str, value: &str) -> bool {
-    let keys = [
-        LOCAL_RETENTION_BYTES,
-        LOCAL_RETENTION_MS,
-        RAFTLINE_BACKUP,
-        REMOTE_LOG_COPY_DISABLE,
-        REMOTE_LOG_DELETE_ON_DISABLE,
-        REMOTE_STORAGE_ENABLE,
-    ];
-
-    keys.iter().any(|key| {
-        key.name == name && !effective(key, &Configs::new(), 1).eq_ignore_ascii_case(value.trim())
-    })
-}
-
 /// Returns the value of `local.retention.ms` or `local.retention.bytes`, if it limits this topic.
 pub(super) fn local_limit(key: &ConfigKey, configs: &Configs) -> Option<i64> {
     let applies = may_leave_disk(configs) && !is_set(&REMOTE_LOG_COPY_DISABLE, configs);

@@ -31,8 +31,7 @@ pub struct Condition {
     pub replicas_max: u32,
     /// The approximate free disk space and table memory.
     pub capacity: FreeCapacity,
-    /// The highest feature level that the broker supports. Zero means an old version that reports no level and supports
-    /// level 1.
+    /// The highest feature level that the broker supports.
     pub feature_level_max: u32,
     /// The Raft groups whose state machine has failed, is blocked or is loading on the broker. Their replicas vote,
     /// but should not lead.

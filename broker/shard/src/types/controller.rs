@@ -227,7 +227,7 @@ pub enum ReplicaFate {
     /// The replica is offline because of corruption, and its Raft group should remove it.
     Damaged,
     /// The leader reports that the replica joined with an old log, which may hold deleted keys whose tombstones
-    /// compaction has already removed. Used from feature level 8.
+    /// compaction has already removed.
     Outdated,
     /// The Raft group has removed the replica, and the broker has deleted its files. The broker should get a new
     /// replica.
@@ -372,7 +372,7 @@ pub enum ControllerError {
         /// A description of the problem.
         why: String,
     },
-    /// The feature level cannot be raised, or is too low for the command.
+    /// The feature level cannot be changed.
     InvalidFeatureLevel {
         /// A message with the cause of the error and the next step.
         why: String,

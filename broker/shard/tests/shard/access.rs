@@ -16,7 +16,7 @@ use raftline_shard::controller::situation::Situation;
 use raftline_shard::controller::snapshots::{parts, restored};
 use raftline_shard::image::MetadataImage;
 use raftline_shard::image::access::{Access, Ruling, UserGroups};
-use raftline_shard::limits::{ACCESS_LEVEL, TABLE_BINDINGS_LEVEL};
+use raftline_shard::limits::FEATURE_LEVEL_MIN;
 use raftline_shard::types::ControllerCommand;
 
 /// Parses `PERMISSION USER OPERATION TOPIC HOST`. A topic that ends in `+` is a prefix, and a user that starts with `@`
@@ -207,7 +207,7 @@ fn execute(image: &mut MetadataImage, command: &ControllerCommand) -> Result<(),
 }
 
 #[test]
-fn access_changes_need_their_feature_level_are_validated_and_survive_snapshots() {
+fn access_changes_are_validated_and_survive_snapshots() {
     let user = |name: &str, iterations| AccessRecord::Credential {
         user: name.into(),
         mechanism: ScramMechanism::Sha256,
@@ -234,16 +234,10 @@ fn access_changes_need_their_feature_level_are_validated_and_survive_snapshots()
     let cluster = Some((ClusterId(1), "c".to_owned()));
     let mut image = MetadataImage {
         cluster,
-        feature_level: ACCESS_LEVEL - 1,
+        feature_level: FEATURE_LEVEL_MIN,
         ..MetadataImage::default()
     };
-    assert!(
-        change(&mut image, &good)
-            .unwrap_err()
-            .contains("upgrade finalize")
-    );
 
-    image.feature_level = ACCESS_LEVEL;
     for (bad, why) in [
         (
             user("a", 4095),
@@ -285,10 +279,10 @@ fn access_changes_need_their_feature_level_are_validated_and_survive_snapshots()
 }
 
 #[test]
-fn table_bindings_need_their_feature_level_and_survive_snapshots_without_their_table() {
+fn table_bindings_survive_snapshots_without_their_table() {
     let mut image = MetadataImage {
         cluster: Some((ClusterId(1), "c".to_owned())),
-        feature_level: TABLE_BINDINGS_LEVEL - 1,
+        feature_level: FEATURE_LEVEL_MIN,
         ..MetadataImage::default()
     };
     let binding = TableBinding {
@@ -296,10 +290,7 @@ fn table_bindings_need_their_feature_level_and_survive_snapshots_without_their_t
         api: TableApi::Redis,
         table: Some("jobs".into()),
     };
-    let refusal = execute(&mut image, &ControllerCommand::BindTable(binding.clone()));
-    assert!(refusal.unwrap_err().contains("upgrade finalize"));
 
-    image.feature_level = TABLE_BINDINGS_LEVEL;
     image.access.bind(&binding);
     let restored = restored(&MetadataImage::default(), &parts(&image)).unwrap();
 

@@ -11,7 +11,8 @@ use raftline_shard::controller::leader_balance::rebalance;
 use raftline_shard::controller::plan::{Situation, plan};
 use raftline_shard::controller::snapshots::{parts, restored};
 use raftline_shard::image::{MetadataImage, TopicImage};
-use raftline_shard::limits::{BALANCER_LEVEL, SNAPSHOT_PART_BYTES};
+use raftline_shard::limits::FEATURE_LEVEL_MIN;
+use raftline_shard::limits::SNAPSHOT_PART_BYTES;
 use raftline_shard::types::{
     BalancerCommand, Condition, ControllerCommand, ControllerError, Headroom, PartitionMove,
     Pinning,
@@ -36,7 +37,7 @@ impl Cluster {
         cluster.apply(&[MetadataRecord::Cluster {
             id: ClusterId(1),
             name: "c".into(),
-            feature_level: BALANCER_LEVEL,
+            feature_level: FEATURE_LEVEL_MIN,
         }]);
         for node in (1..=brokers).map(NodeId) {
             cluster.apply(&[MetadataRecord::Broker(BrokerRecord {
@@ -177,13 +178,6 @@ fn updates_are_conditional_and_validated() {
             Err(ControllerError::InvalidConfig { .. })
         ));
     }
-
-    cluster.image.feature_level = BALANCER_LEVEL - 1;
-    let outcome = cluster.update(|state| state.settings.is_automatic = true);
-    assert!(matches!(
-        outcome,
-        Err(ControllerError::InvalidFeatureLevel { .. })
-    ));
 }
 
 #[test]

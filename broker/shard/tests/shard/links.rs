@@ -13,7 +13,7 @@ use raftline_shard::controller::plan::{Situation, plan};
 use raftline_shard::controller::snapshots::{parts, restored};
 use raftline_shard::image::links::access_changes;
 use raftline_shard::image::{MetadataImage, TopicImage};
-use raftline_shard::limits::{ADOPTION_TIMES_LEVEL, LINKS_LEVEL};
+use raftline_shard::limits::FEATURE_LEVEL_MIN;
 use raftline_shard::topic_configs::Settings;
 use raftline_shard::topic_configs::links::{Unlinkable, copied_configs};
 use raftline_shard::types::{
@@ -44,7 +44,7 @@ impl Cluster {
         };
         let mut cluster = Self(MetadataImage {
             cluster: Some((ClusterId(1), "c".to_owned())),
-            feature_level: LINKS_LEVEL,
+            feature_level: FEATURE_LEVEL_MIN,
             next_group: GroupId(1),
             brokers: Arc::new(BTreeMap::from([(NodeId(1), broker)])),
             ..MetadataImage::default()
@@ -188,16 +188,6 @@ fn finish(topics: &[LinkedTopic]) -> LinkAction {
 }
 
 #[test]
-fn links_and_read_only_topics_need_their_feature_level() {
-    let mut cluster = Cluster::new();
-    cluster.0.feature_level = LINKS_LEVEL - 1;
-
-    cluster.rejects(&command(create_link(&[])), "upgrade finalize");
-    cluster.rejects(&alter("raftline.read.only=TRUE"), "upgrade finalize");
-    cluster.execute(&alter("raftline.read.only=false")).unwrap();
-}
-
-#[test]
 fn a_topic_is_read_only_until_its_cutover_finishes() {
     let mut cluster = Cluster::new();
     cluster.run(finish(&[ORDERS]));
@@ -288,18 +278,15 @@ fn only_a_read_only_topic_is_adopted_and_its_earlier_generation_is_fenced() {
 }
 
 #[test]
-fn the_time_of_an_adoption_is_stored_only_at_its_feature_level() {
-    for (level, stored) in [(LINKS_LEVEL, None), (ADOPTION_TIMES_LEVEL, Some(SYNCED_AT))] {
-        let mut cluster = Cluster::new();
-        cluster.0.feature_level = level;
-        cluster.end_link();
+fn the_time_of_an_adoption_is_stored() {
+    let mut cluster = Cluster::new();
+    cluster.end_link();
 
-        cluster.execute(&alter("raftline.read.only=true")).unwrap();
-        cluster.run(create_link(&[ORDERS]));
+    cluster.execute(&alter("raftline.read.only=true")).unwrap();
+    cluster.run(create_link(&[ORDERS]));
 
-        let state = cluster.orders().link.as_ref().unwrap();
-        assert_eq!(state.adopted_synced_at, stored);
-    }
+    let state = cluster.orders().link.as_ref().unwrap();
+    assert_eq!(state.adopted_synced_at, Some(SYNCED_AT));
 }
 
 #[test]

@@ -11,8 +11,9 @@ use raftline_shard::controller::situation::{Quorum, Situation};
 use raftline_shard::controller::snapshots::{parts, restored};
 use raftline_shard::image::MetadataImage;
 use raftline_shard::image::schemas::{SubjectImage, context_of, qualified};
+use raftline_shard::limits::FEATURE_LEVEL_MIN;
 use raftline_shard::limits::{
-    SCHEMA_CONTEXTS_MAX, SCHEMAS_BYTES_MAX, SCHEMAS_LEVEL, SNAPSHOT_PART_BYTES, SUBJECTS_MAX,
+    SCHEMA_CONTEXTS_MAX, SCHEMAS_BYTES_MAX, SNAPSHOT_PART_BYTES, SUBJECTS_MAX,
 };
 use raftline_shard::types::{ControllerCommand, ControllerError, ControllerReply, SchemaChange};
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,12 +28,12 @@ struct World {
 type Decided = Result<ControllerReply, ControllerError>;
 
 impl World {
-    fn new(feature_level: u32) -> Self {
+    fn new() -> Self {
         let mut image = MetadataImage::default();
         let cluster = MetadataRecord::Cluster {
             id: ClusterId(1),
             name: "c".into(),
-            feature_level,
+            feature_level: FEATURE_LEVEL_MIN,
         };
         apply(&mut image, &cluster).unwrap();
 
@@ -198,7 +199,7 @@ fn remove(subject: &str, versions: &[u32]) -> SchemaChange {
 
 #[test]
 fn a_schema_has_one_id_in_its_context() {
-    let mut world = World::new(SCHEMAS_LEVEL);
+    let mut world = World::new();
     assert_eq!(world.register("a", &schema(1, &[])), registered(1));
     assert_eq!(world.register("a", &schema(2, &[])), registered(2));
     assert_eq!(world.register("b", &schema(2, &[])), registered(2));
@@ -213,7 +214,7 @@ fn a_schema_has_one_id_in_its_context() {
 
 #[test]
 fn a_change_validated_against_stale_subjects_is_rejected() {
-    let mut world = World::new(SCHEMAS_LEVEL);
+    let mut world = World::new();
     let judged = BTreeMap::from([
         ("a".to_owned(), SubjectImage::default()),
         (String::new(), SubjectImage::default()),
@@ -249,7 +250,7 @@ fn a_change_validated_against_stale_subjects_is_rejected() {
 
 #[test]
 fn referenced_schemas_cannot_be_deleted() {
-    let mut world = World::new(SCHEMAS_LEVEL);
+    let mut world = World::new();
     let unknown = ControllerError::UnknownReference {
         subject: "user".into(),
         version: 1,
@@ -282,7 +283,7 @@ fn referenced_schemas_cannot_be_deleted() {
 
 #[test]
 fn schema_ids_are_never_reused() {
-    let mut world = World::new(SCHEMAS_LEVEL);
+    let mut world = World::new();
     world.register("a", &schema(1, &[])).unwrap();
     world.change(delete("a", &[1])).unwrap();
     assert_eq!(
@@ -299,22 +300,6 @@ fn schema_ids_are_never_reused() {
     world.change(delete("a", &[2])).unwrap();
     world.change(remove("a", &[2])).unwrap();
     assert_eq!(world.register("a", &schema(3, &[])), registered(2));
-}
-
-#[test]
-fn schemas_require_their_feature_level() {
-    let mut world = World::new(SCHEMAS_LEVEL - 1);
-    let refused = world.register("a", &schema(1, &[])).unwrap_err();
-    assert!(
-        matches!(refused, ControllerError::InvalidFeatureLevel { .. }),
-        "{refused}"
-    );
-
-    let told = refused.to_string();
-    assert!(told.contains("raftline cluster upgrade finalize"), "{told}");
-
-    let (outcome, _) = told.split_once(char::is_numeric).unwrap();
-    expect!["schemas cannot be stored yet: feature level "].assert_eq(outcome);
 }
 
 #[test]
@@ -380,7 +365,7 @@ fn exceeded_limit(decided: Decided) -> u64 {
 
 #[test]
 fn metadata_counts_toward_the_memory_limit_and_a_full_registry_can_shrink() {
-    let mut world = World::new(SCHEMAS_LEVEL);
+    let mut world = World::new();
     let large = Arc::new(Schema {
         details: "x".repeat(63_000),
         ..(*schema(1, &[])).clone()
@@ -417,7 +402,7 @@ fn metadata_counts_toward_the_memory_limit_and_a_full_registry_can_shrink() {
 
 #[test]
 fn names_and_references_count_toward_memory_and_snapshot_parts() {
-    let mut world = World::new(SCHEMAS_LEVEL);
+    let mut world = World::new();
     let long = "n".repeat(1_000);
     let referring = schema(1, &[(long.as_str(), 1); 250]);
     for nth in 0..40 {
@@ -434,7 +419,7 @@ fn names_and_references_count_toward_memory_and_snapshot_parts() {
 
 #[test]
 fn the_number_of_contexts_is_limited() {
-    let mut world = World::new(SCHEMAS_LEVEL);
+    let mut world = World::new();
     for nth in 1..SCHEMA_CONTEXTS_MAX {
         world.load(&format!(":.c{nth}:s"), &schema(1, &[]));
     }
@@ -450,7 +435,7 @@ fn the_number_of_contexts_is_limited() {
 
 #[test]
 fn the_number_of_subjects_is_limited() {
-    let mut world = World::new(SCHEMAS_LEVEL);
+    let mut world = World::new();
     let configs = BTreeMap::from([("normalize".to_owned(), "true".to_owned())]);
     for nth in 0..SUBJECTS_MAX {
         let record = MetadataRecord::SubjectConfigured {
@@ -508,7 +493,7 @@ proptest! {
     /// [`World::check`] verifies the invariants after each step.
     #[test]
     fn random_changes_preserve_the_invariants(steps in steps()) {
-        let mut world = World::new(SCHEMAS_LEVEL);
+        let mut world = World::new();
         for step in steps {
             let _decided = match step {
                 Step::Register { subject, schema: number, named, id } => {

@@ -5,9 +5,7 @@ use raftline_proto::ids::TopicId;
 use raftline_shard::controller::internal_topics::GROUPS;
 use raftline_shard::controller::snapshots::{parts, restored};
 use raftline_shard::image::MetadataImage;
-use raftline_shard::limits::{FALLBACKS_LEVEL, TOPIC_DEFAULTS_LEVEL};
 use raftline_shard::topic_configs::Settings;
-use raftline_shard::topic_configs::capped::CAPPED_MESSAGE_BYTES_LEVEL;
 use raftline_shard::topic_configs::defaults::{SYNONYMS, fallback_name, topic_key};
 use raftline_shard::topic_configs::tables::TableKind;
 use raftline_shard::types::ControllerCommand;
@@ -64,14 +62,11 @@ fn a_topic_follows_the_default_unless_it_has_its_own_value() {
 }
 
 #[test]
-fn a_fallback_needs_its_feature_level_applies_last_and_never_changes() {
+fn a_fallback_applies_last_and_never_changes() {
     let fallback = fallback_name("retention.ms");
     let creation = create(7, "t", [(fallback.clone(), "1".to_owned())].into());
 
     let mut cluster = Cluster::new();
-    cluster.0.feature_level = FALLBACKS_LEVEL - 1;
-    assert!(cluster.execute(&creation).is_err());
-    cluster.0.feature_level = FALLBACKS_LEVEL;
 
     for (command, expected) in [
         (creation, 1),
@@ -116,22 +111,13 @@ fn defaults_skip_internal_topics_tables_copied_configs_and_contradictions() {
 }
 
 #[test]
-fn invalid_and_premature_defaults_are_rejected() {
+fn invalid_defaults_are_rejected() {
     let mut cluster = Cluster::new();
     cluster.rejects(&set_default("retention.ms", Some("1")), "log.retention.ms");
     cluster.rejects(&set_default("log.retention.ms", Some("-2")), "out of range");
 
     let large_messages = set_default("message.max.bytes", Some("50000000"));
-    cluster.0.feature_level = CAPPED_MESSAGE_BYTES_LEVEL - 1;
-    cluster.rejects(&large_messages, "upgrade finalize");
-    cluster.0.feature_level = CAPPED_MESSAGE_BYTES_LEVEL;
     cluster.execute(&large_messages).unwrap();
-
-    cluster.0.feature_level = TOPIC_DEFAULTS_LEVEL - 1;
-    cluster.rejects(
-        &set_default("log.retention.ms", Some("1")),
-        "upgrade finalize",
-    );
 }
 
 #[test]

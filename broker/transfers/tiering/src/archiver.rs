@@ -89,8 +89,6 @@ pub struct UploadPolicy {
     pub is_on_demand: bool,
     /// The number of rows in a page, at least 4.
     pub page_rows: usize,
-    /// Whether the feature level allows [`Row::times`].
-    pub stores_times: bool,
 }
 
 /// The outcome of [`Archiver::step`].
@@ -127,7 +125,6 @@ impl Default for UploadPolicy {
             lag: UPLOAD_DELAY,
             is_on_demand: false,
             page_rows: PAGE_ROWS,
-            stores_times: true,
         }
     }
 }

@@ -215,11 +215,9 @@ impl Rig {
             .enumerate()
             .filter_map(ticket)
             .collect();
-        let write = self.journal.absorb_tickets(
-            self.now,
-            tickets.iter_mut().map(|(_, ticket)| ticket),
-            || true,
-        );
+        let write = self
+            .journal
+            .absorb_tickets(self.now, tickets.iter_mut().map(|(_, ticket)| ticket));
 
         let mut set = SyncSet::new(self.disk.clone());
         let journaled = write.as_ref().map_or(0, |write| write.logs());

@@ -98,10 +98,6 @@ impl Environment<SimDisk> for Port<'_> {
         self.next_overlap
     }
 
-    fn may_journal(&self) -> bool {
-        true
-    }
-
     fn sync_failed(&mut self, error: &io::Error) {
         self.out.push(Out::SyncFailed(error.to_string()));
     }

@@ -151,7 +151,7 @@ pub(super) async fn unmark_drained(admin: &Admin, node: u32) {
     }
 }
 
-/// Returns the error, if it deserves a warning. An older cluster and a removed broker need no mark, and the
+/// Returns the error, if it deserves a warning. A removed broker needs no mark, and the
 /// caller's own requests report a missing permission.
 async fn change_mark(admin: &Admin, request: &pb::ConfigureRequest) -> Option<AdminError> {
     match admin.balancer_calls().configure(request).await.err()? {

@@ -15,7 +15,6 @@ use raftline_client::descriptions::{
 use raftline_proto::ids::NodeId;
 use raftline_proto::ordering::Order;
 use raftline_shard::controller::internal_topics::TRANSACTIONS;
-use raftline_shard::limits::SETBACKS_LEVEL;
 use serde_json::{Value, json};
 use std::io::{self, Write as _};
 use std::time::Duration;
@@ -367,16 +366,7 @@ pub async fn partitions(
 
     let mut plan = plan
         + "All other replicas of a recovered partition will be discarded, and later rebuilt from the recovered one.\n";
-    let level = sight
-        .nodes
-        .values()
-        .flatten()
-        .map(|status| status.feature_level)
-        .max();
-    if level < Some(SETBACKS_LEVEL) {
-        plan += "At this cluster's feature level, groups and transactions can lose NEW records after the recovery too. If \
-            possible, run `raftline cluster upgrade finalize` first.\n";
-    } else if sight
+    if sight
         .metadata
         .topics
         .iter()

@@ -30,12 +30,6 @@ pub enum UpgradeCommand {
     },
 }
 
-/// Returns the highest feature level that a broker supports. A broker version that reports no level supports only
-/// level 1.
-fn max_level(status: &NodeStatus) -> u32 {
-    status.feature_level_max.max(1)
-}
-
 pub(super) async fn finalize(common: &GlobalOptions, to: Option<u32>) -> anyhow::Result<ExitCode> {
     let admin = timeouts::bounded(common, common.client()).await?.admin();
     let mut upload = Box::pin(FirstUpload::measure(common, &admin)).await;
@@ -78,7 +72,7 @@ pub(super) async fn show(common: &GlobalOptions, sight: &ClusterSnapshot) -> any
             json!({
                 "node": node,
                 "version": status.map(|status| &status.version),
-                "feature_level_max": status.map(max_level),
+                "feature_level_max": status.map(|status| status.feature_level_max),
             })
         });
         let brokers: Vec<_> = brokers.collect();
@@ -113,7 +107,7 @@ pub(super) async fn show(common: &GlobalOptions, sight: &ClusterSnapshot) -> any
         Ok(status) => vec![
             node.to_string(),
             status.version.clone(),
-            max_level(status).to_string(),
+            status.feature_level_max.to_string(),
         ],
         Err(_) => vec![node.to_string(), "-".into(), "DOWN".into()],
     });

@@ -78,7 +78,6 @@ struct Inventory {
     cost: u64,
     /// Whether any key is outside database 0.
     has_databases: bool,
-    has_streams: bool,
 }
 
 pub(super) async fn export(common: &GlobalOptions, args: &ExportArgs) -> anyhow::Result<()> {

@@ -9,6 +9,7 @@ use raftline_shard::config::TopicDefaults;
 use raftline_shard::controller::plan::plan;
 use raftline_shard::controller::situation::{Quorum, Situation};
 use raftline_shard::image::{MetadataImage, TopicImage};
+use raftline_shard::limits::FEATURE_LEVEL_MAX;
 use raftline_shard::topic_configs::defaults::synonym_of;
 use raftline_shard::types::{ControllerCommand, ControllerError};
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,7 +23,7 @@ pub(super) fn check(
 ) -> Result<(), ControllerError> {
     let alive: BTreeSet<NodeId> = (1..=cluster.brokers).map(NodeId).collect_set();
     let mut image = MetadataImage {
-        feature_level: cluster.feature_level,
+        feature_level: FEATURE_LEVEL_MAX,
         brokers: Arc::new(
             alive
                 .iter()

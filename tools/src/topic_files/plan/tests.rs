@@ -5,7 +5,6 @@ use crate::topic_files::cluster_state::{ClusterState, SubjectState, TopicState};
 use crate::topic_files::desired::tests::read;
 use crate::topic_files::files::Format;
 use raftline_client::descriptions::{ConfigEntry, SchemaText, SubjectSettings};
-use raftline_shard::limits::FEATURE_LEVEL_MAX;
 use raftline_shard::topic_configs::{CONFIG_KEYS, effective};
 use std::collections::BTreeMap;
 
@@ -32,7 +31,6 @@ fn cluster(configs: &str) -> ClusterState {
 
     ClusterState {
         brokers: 3,
-        feature_level: FEATURE_LEVEL_MAX,
         topics: [("t".to_owned(), topic)].into(),
         ..ClusterState::default()
     }
@@ -191,13 +189,9 @@ fn changes_that_the_controller_would_reject_are_found() {
 }
 
 #[test]
-fn a_value_needs_its_feature_level() {
+fn a_capped_value_gets_a_warning() {
     let yaml = "topics: [{name: new, config: {max.message.bytes: 50MB}}]";
-    let mut cluster = cluster("");
-    assert_eq!(plan(yaml, &cluster).unwrap().warnings.len(), 1);
-
-    cluster.feature_level = 16;
-    assert_rejected(yaml, &cluster, 1, "max.message.bytes");
+    assert_eq!(plan(yaml, &cluster("")).unwrap().warnings.len(), 1);
 }
 
 #[test]

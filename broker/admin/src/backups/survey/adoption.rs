@@ -55,7 +55,7 @@ impl Host<'_> {
             return Ok(Verdict::Undecided(cause));
         };
 
-        // Below feature level 17, only the bucket remembers that it was adopted.
+        // The marker is written before the metadata names the bucket, and old metadata never does.
         let marker = sighting.markers.last().copied().map(BucketId);
         let was_adopted = marker.is_some() && comparison.apart.is_empty();
 
@@ -319,12 +319,6 @@ fn refusal(holdings: &Holdings, answers: &Answers, comparison: &Comparison) -> O
 
 /// Returns the reason why the running brokers do not all share one bucket.
 fn disagreement(answers: &Answers, comparison: &Comparison) -> Option<String> {
-    if !answers.outdated.is_empty() {
-        return Some(format!(
-            "an older version runs on {}. Finish the upgrade",
-            named(&answers.outdated)
-        ));
-    }
     if !comparison.without_bucket.is_empty() {
         return Some(format!(
             "{} started without --bucket",

@@ -9,8 +9,6 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Default)]
 pub(super) struct Answers {
     pub reports: BTreeMap<NodeId, Report>,
-    /// The brokers of a version that does not know the question.
-    pub outdated: Vec<NodeId>,
     /// The number of brokers, with those that are down or have not registered yet.
     pub expected: usize,
 }

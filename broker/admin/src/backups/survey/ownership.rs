@@ -47,7 +47,7 @@ impl Memory {
     }
 }
 
-/// Returns the origin that the answers prove. A new broker proves nothing, and nor does one of an older version.
+/// Returns the origin that the answers prove. A new broker proves nothing.
 fn origin(answers: &Answers) -> Option<Origin> {
     for origin in [Origin::Original, Origin::Copy] {
         let mut reports = answers.reports.values();
@@ -112,14 +112,6 @@ mod tests {
             decide(&answers_of(&[NEW, NEW], 1)),
             (Ownership::Unknown, None)
         );
-    }
-
-    #[test]
-    fn an_older_version_does_not_vouch_for_a_copy() {
-        let mut answers = answers_of(&[COPY, COPY], 1);
-        answers.outdated.push(NodeId(3));
-
-        assert_eq!(decide(&answers), (Ownership::Copy, COPY));
     }
 
     #[test]

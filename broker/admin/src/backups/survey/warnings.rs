@@ -19,13 +19,6 @@ pub(super) fn obstacle(
     comparison: &Comparison,
     bucket: Option<BucketId>,
 ) -> Option<Verdict> {
-    if !answers.outdated.is_empty() {
-        let brokers = named(&answers.outdated);
-        return Some(Verdict::Refused(format!(
-            "{brokers} cannot confirm the bucket in an older version. Finish the upgrade"
-        )));
-    }
-
     let is_split = !comparison.apart.is_empty();
     if is_split && bucket.is_some() {
         return Some(Verdict::Refused(split_cause(answers, comparison)));

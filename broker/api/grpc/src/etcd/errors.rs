@@ -116,13 +116,7 @@ pub(super) fn of_table(error: TableError) -> Status {
         TableError::ChangeTooLarge => invalid(
             TOO_LARGE,
             "too much data would change at once. Delete smaller ranges, or write fewer keys per request. The \
-             limit is 10 MiB, including 100 bytes of overhead per key. From feature level 16, deletions have \
-             no limit",
-        ),
-        TableError::LeaseFull => invalid(
-            TOO_LARGE,
-            "too many keys are attached to the lease. Spread them over more leases. The limit is 8 MiB of \
-             key names, including 100 bytes of overhead per key. Feature level 16 removes this limit",
+             limit is 10 MiB, including 100 bytes of overhead per key. Deletions have no limit",
         ),
         TableError::InvalidImport => invalid(
             "etcdserver: invalid import",
@@ -134,7 +128,7 @@ pub(super) fn of_table(error: TableError) -> Status {
              Try again, and send fewer large reads at a time",
         ),
         TableError::ResponseTooLarge => {
-            let text = "the response would exceed 2 GiB (64 MiB on brokers before 0.3.0). Set a limit, or read a smaller range";
+            let text = "the response would exceed 2 GiB. Set a limit, or read a smaller range";
             exhausted(text, text)
         }
     };

@@ -12,8 +12,6 @@ use raftline_proto::table_file::{self, Contents};
 use raftline_security::aws_lc_rs::digest::{Context, SHA256};
 use raftline_services::broker::Broker;
 use raftline_services::tables::pages::PageReader;
-use raftline_shard::upgrade_hint::upgrade_hint;
-use raftline_tables::tables::limits::TRANSFER_LEVEL;
 use raftline_tables::tables::{Operation, Outcome};
 use std::sync::Arc;
 use tonic::{Request, Response, Status};
@@ -29,7 +27,6 @@ pub(super) async fn snapshot(
     request: Request<SnapshotRequest>,
 ) -> Result<Response<ReplyStream<SnapshotResponse>>, Status> {
     let (call, request) = TableCall::open(broker, request, READ).await?;
-    check_level(broker)?;
 
     let answer = call.ask(Operation::Snapshot(request)).await;
     let (Outcome::Paged(answer), _) = answer.map_err(errors::of_table)? else {
@@ -55,19 +52,7 @@ pub(super) async fn import(
     request: Request<TableChunk>,
 ) -> Result<Response<ImportResponse>, Status> {
     let (call, chunk) = TableCall::open(broker, request, IMPORT).await?;
-    check_level(broker)?;
     ask!(call, Import(chunk)).map(Response::new)
-}
-
-fn check_level(broker: &Broker) -> Result<(), Status> {
-    let level = broker.view.image().feature_level;
-    if level < TRANSFER_LEVEL {
-        return Err(Status::failed_precondition(upgrade_hint(
-            TRANSFER_LEVEL,
-            level,
-        )));
-    }
-    Ok(())
 }
 
 /// The state of one snapshot stream, which holds one page at a time.

@@ -14,7 +14,6 @@ pub(crate) async fn list(
     broker: &Broker,
     context: &RequestContext,
     request: ListConsumerGroupsRequest,
-    here_only: bool,
 ) -> ListConsumerGroupsReply {
     let ListConsumerGroupsRequest { states, types } = request;
     if states.len() + types.len() > GROUP_FILTERS_MAX {
@@ -28,15 +27,10 @@ pub(crate) async fn list(
     }
 
     let asked = ListGroups { states, types };
-    let found = match here_only {
-        true => broker.group_router.list_groups_here(&asked).await,
-        false => {
-            broker
-                .group_router
-                .list_groups(&asked, context.deadline)
-                .await
-        }
-    };
+    let found = broker
+        .group_router
+        .list_groups(&asked, context.deadline)
+        .await;
 
     let groups = found
         .groups

@@ -24,8 +24,6 @@ use raftline_services::cluster::Reason;
 use raftline_services::inquiry::json_text;
 use raftline_shard::controller::group_configs::DEAD_LETTER_PREFIX;
 use raftline_shard::image::TopicImage;
-use raftline_shard::limits::CONSOLE_REDRIVE_LEVEL;
-use raftline_shard::upgrade_hint::upgrade_hint;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
@@ -164,12 +162,6 @@ pub(super) async fn redrive(
         return Err(invalid(format!(
             "nothing was redriven: choose 1 to {ROWS_MAX} dead letters"
         )));
-    }
-
-    let level = viewer.broker.view.image().feature_level;
-    if level < CONSOLE_REDRIVE_LEVEL {
-        let hint = upgrade_hint(CONSOLE_REDRIVE_LEVEL, level);
-        return Err(invalid(format!("nothing was redriven: {hint}")));
     }
 
     let _turn = viewer.console.redrives.lock().await;

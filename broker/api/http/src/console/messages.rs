@@ -288,7 +288,7 @@ impl RangeScan {
     }
 
     /// Finds out how the transactions of the rows from index `first` ended. It reads their offsets again as a
-    /// `read_committed` consumer, which needs nothing new from an older leader. After a failure they stay unknown.
+    /// `read_committed` consumer. After a failure they stay unknown.
     async fn find_outcomes(&mut self, viewer: &Viewer, first: usize) {
         let is_unknown = |row: &MessageRow| row.transaction == Some(RecordOutcome::Unknown);
         for index in first..self.rows.len() {

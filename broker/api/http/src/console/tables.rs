@@ -155,8 +155,7 @@ pub(super) async fn keys(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
         ("etcd", etcd_keys(viewer, query).await?)
     };
 
-    let has_databases =
-        kind == Some(TableKind::Redis) && viewer.broker.tables.check_redis_extensions().is_ok();
+    let has_databases = kind == Some(TableKind::Redis);
     let page = KeyPage {
         rows,
         api,
@@ -480,7 +479,6 @@ pub(super) async fn run(
         .map_err(|error| cannot_open(error, "the table no longer exists".to_owned()))?;
 
     if query.database != 0 {
-        tables.check_redis_extensions().map_err(unavailable)?;
         let number = query.database.to_string();
         pipeline.database = commands::parse_database(number.as_bytes(), table.is_sharded)
             .map_err(|_| not_found("the table has no database with this number"))?;

@@ -275,7 +275,6 @@ impl<S: PeerSender> ShardThread<S> {
         for submission in self.submissions.drain(..) {
             submission.unpack(&mut self.events);
         }
-        self.environment.feature_level = self.shard.image().feature_level;
 
         let view = &self.environment.links.view;
         if self

@@ -6,13 +6,16 @@ use raftline_shard::types::RepairOrder;
 
 pub const OTHER: GroupId = GroupId(8);
 
-/// Appends to two logs at once, and then does so again. Returns the simulated broker, and how many logs the write-ahead
+pub fn two_logs() -> (Machine, u64) {
+    appended_twice(&[GROUP, OTHER])
+}
+
+/// Appends to the logs at once, and then does so again. Returns the simulated broker, and how many logs the write-ahead
 /// journal made durable the second time.
-pub fn two_logs(may_journal: bool) -> (Machine, u64) {
+pub fn appended_twice(groups: &[GroupId]) -> (Machine, u64) {
     let mut machine = Machine::new();
     machine.executor = machine.executor.with_laps_of(8192, limits::LAP_AGE);
-    machine.world.may_journal = may_journal;
-    for group in [GROUP, OTHER] {
+    for &group in groups {
         drop(machine.open(group));
     }
 
@@ -20,13 +23,15 @@ pub fn two_logs(may_journal: bool) -> (Machine, u64) {
         term: Term(1),
         ..HardState::default()
     };
-    machine
-        .effects
-        .extend([GROUP, OTHER].map(|group| Effect::SaveHardState { group, hard_state }));
+    machine.effects.extend(
+        groups
+            .iter()
+            .map(|&group| Effect::SaveHardState { group, hard_state }),
+    );
 
     let mut journaled = 0;
     for index in 1..=2 {
-        for group in [GROUP, OTHER] {
+        for &group in groups {
             machine.append_to_at(group, index, 1);
         }
         machine.turn();
@@ -62,18 +67,18 @@ fn records_left(machine: &Machine) -> usize {
 }
 
 #[test]
-fn journal_is_not_created_before_its_feature_level() {
-    let (machine, journaled) = two_logs(false);
+fn journal_is_created_once_two_logs_share_a_round() {
+    let (machine, journaled) = appended_twice(&[GROUP]);
     assert_eq!(
         machine.disk.list(Path::new("/data/shard-0")).unwrap(),
         ["floors", "state"]
     );
-    assert_eq!((journaled, two_logs(true).1), (0, 2));
+    assert_eq!((journaled, two_logs().1), (0, 2));
 }
 
 #[test]
 fn restart_recovers_entries_that_only_the_journal_held() {
-    let (machine, _) = two_logs(true);
+    let (machine, _) = two_logs();
     let mut after = Machine::on_shard(machine.disk.durable(), 0);
     assert_eq!(
         [GROUP, OTHER].map(|group| after.open(group).1.last),
@@ -83,7 +88,7 @@ fn restart_recovers_entries_that_only_the_journal_held() {
 
 #[test]
 fn corrupt_journal_record_marks_logs_as_torn() {
-    let (machine, _) = two_logs(true);
+    let (machine, _) = two_logs();
     let opened = |disk| Machine::on_shard(disk, 0).open(OTHER).1;
     assert!(!opened(machine.disk.durable()).torn);
     // No durable floor covers the entry, and its segment has only zeros there.
@@ -96,7 +101,7 @@ fn corrupt_journal_record_marks_logs_as_torn() {
 
 #[test]
 fn recreated_replica_gets_no_journal_records_of_its_predecessor() {
-    let (mut machine, _) = two_logs(true);
+    let (mut machine, _) = two_logs();
     machine.effects.push(Effect::Delete {
         group: GROUP,
         followed: Index(5),
@@ -113,7 +118,7 @@ fn recreated_replica_gets_no_journal_records_of_its_predecessor() {
 
 #[test]
 fn closed_log_is_repaired_only_after_its_checkpoint() {
-    let (mut machine, _) = two_logs(true);
+    let (mut machine, _) = two_logs();
     machine.effects.push(Effect::Repair {
         group: GROUP,
         order: RepairOrder::Discard,
@@ -131,12 +136,12 @@ fn closed_log_is_repaired_only_after_its_checkpoint() {
 
 #[test]
 fn shutdown_and_idleness_empty_the_journal() {
-    let (mut machine, _) = two_logs(true);
+    let (mut machine, _) = two_logs();
     assert_eq!(records_left(&machine), 2);
     machine.executor.shutdown(&mut machine.world).unwrap();
     assert_eq!(records_left(&machine), 0);
 
-    let (mut machine, _) = two_logs(true);
+    let (mut machine, _) = two_logs();
     while machine.now.monotonic < Monotonic::ZERO + limits::LAP_AGE {
         settle(&mut machine);
         machine.wait_for_deadline();
@@ -150,7 +155,7 @@ fn shutdown_and_idleness_empty_the_journal() {
 
 #[test]
 fn a_failed_sync_of_a_checkpoint_stops_the_process() {
-    let (mut machine, _) = two_logs(true);
+    let (mut machine, _) = two_logs();
     machine.executor.journal.end_lap();
     machine.disk.fail_next_sync();
     machine.turn();
@@ -160,7 +165,7 @@ fn a_failed_sync_of_a_checkpoint_stops_the_process() {
 /// Appends to two logs, with as few descriptors as logs, while no checkpoint runs. Returns the broker, and the index of
 /// the first entries that find the journal full.
 fn full_journal() -> (Machine, u64) {
-    let (mut machine, _) = two_logs(true);
+    let (mut machine, _) = two_logs();
     machine.executor = machine.executor.with_files_max(2);
     machine.world.removes_elsewhere = true;
 
@@ -265,7 +270,7 @@ fn votes_and_deletions_proceed_while_appends_wait_for_the_journal() {
 
 #[test]
 fn a_round_that_exceeds_the_rest_of_a_lap_is_split() {
-    let (mut machine, _) = two_logs(true);
+    let (mut machine, _) = two_logs();
     for index in 3..23 {
         for group in [GROUP, OTHER] {
             machine.append_to_at(group, index, 1);

@@ -6,7 +6,7 @@ use raftline_shard::types::{DiskSpace, Durability};
 use raftline_storage::{TailBudget, TailLimits};
 
 /// Returns a broker whose log holds one durable entry, and then appends another in a turn that handles `events`.
-fn after_a_turn_with(is_allowed: bool, events: Vec<Event<Payload>>) -> Machine {
+fn after_a_turn_with(events: Vec<Event<Payload>>) -> Machine {
     let mut machine = Machine::new();
     let limits = TailLimits {
         budget: TailBudget::new(1 << 20),
@@ -14,7 +14,6 @@ fn after_a_turn_with(is_allowed: bool, events: Vec<Event<Payload>>) -> Machine {
         direct_bytes_min: 4096,
     };
     machine.executor = machine.executor.with_tails(limits);
-    machine.world.may_journal = is_allowed;
     machine.open(GROUP);
 
     let hard_state = HardState {
@@ -51,11 +50,11 @@ fn append(ack: AckWanted) -> Event<Payload> {
 
 #[test]
 fn entries_wait_in_memory_until_their_fsync() {
-    assert!(!survives_a_kill(&after_a_turn_with(
-        true,
-        vec![produce(1), append(AckWanted::Durable)]
-    )));
-    let mut machine = after_a_turn_with(true, vec![produce(1)]);
+    assert!(!survives_a_kill(&after_a_turn_with(vec![
+        produce(1),
+        append(AckWanted::Durable)
+    ])));
+    let mut machine = after_a_turn_with(vec![produce(1)]);
     machine.finish_sync();
     assert!(survives_a_kill(&machine));
 }
@@ -75,27 +74,26 @@ fn entries_with_memory_durability_survive_a_kill_before_their_fsync() {
         Event::Produce { produce, payload },
         append(AckWanted::Memory),
     ] {
-        assert!(survives_a_kill(&after_a_turn_with(true, vec![event])));
+        assert!(survives_a_kill(&after_a_turn_with(vec![event])));
     }
 }
 
 #[test]
-fn entries_are_written_at_once_below_the_feature_level_and_on_a_full_disk() {
-    assert!(survives_a_kill(&after_a_turn_with(false, Vec::new())));
+fn entries_are_written_at_once_on_a_full_disk() {
     let low = Event::DiskSpace(DiskSpace::Low {
         free_bytes: 1,
         reserve_bytes: 2,
     });
-    assert!(survives_a_kill(&after_a_turn_with(true, vec![low])));
+    assert!(survives_a_kill(&after_a_turn_with(vec![low])));
 }
 
 #[test]
 fn a_log_that_closes_writes_its_tail_or_stops_the_broker() {
-    let mut machine = after_a_turn_with(true, Vec::new());
+    let mut machine = after_a_turn_with(Vec::new());
     machine.executor.logs.close(GROUP);
     assert!(survives_a_kill(&machine));
 
-    let mut machine = after_a_turn_with(true, Vec::new());
+    let mut machine = after_a_turn_with(Vec::new());
     machine.disk.fail_next_write(0);
     machine.executor.logs.close(GROUP);
     machine.turn();

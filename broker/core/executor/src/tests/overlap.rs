@@ -5,7 +5,7 @@ use super::*;
 
 /// Returns a broker whose rounds may overlap. Both logs have two durable entries.
 fn overlapping() -> Machine {
-    let (mut machine, _) = two_logs(true);
+    let (mut machine, _) = two_logs();
     machine.world.next_overlap = Some(Monotonic::ZERO);
     machine
 }

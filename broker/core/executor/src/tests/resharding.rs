@@ -35,7 +35,6 @@ impl Directory {
         for shard in 0..shards {
             let mut machine = Machine::on_shard(disk.clone(), shard);
             machine.executor = machine.executor.with_laps_of(8192, limits::LAP_AGE);
-            machine.world.may_journal = true;
             for group in groups_of(shard, shards) {
                 drop(machine.open(group));
             }

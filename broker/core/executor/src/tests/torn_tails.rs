@@ -1,11 +1,11 @@
 //! Tests that a log counts as torn until its replica has caught up, however often the broker restarts.
 
-use super::journal::{OTHER, two_logs};
+use super::journal::{OTHER, appended_twice, two_logs};
 use super::*;
 
 /// Starts a broker whose journal lost the acknowledged second entry of [`OTHER`].
 fn with_torn_journal() -> Machine {
-    let disk = two_logs(true).0.disk.durable();
+    let disk = two_logs().0.disk.durable();
     disk.damage(Path::new("/data/shard-0/journal"), 8192 + 400, b"bad")
         .unwrap();
 
@@ -14,7 +14,7 @@ fn with_torn_journal() -> Machine {
 
 /// Starts a broker whose segment lost the acknowledged second entry of [`GROUP`].
 fn with_torn_segment() -> Machine {
-    let machine = two_logs(false).0;
+    let machine = appended_twice(&[GROUP]).0;
     let end = machine.executor.log(GROUP).unwrap().durable_position();
     let disk = machine.disk.durable();
     let segment = Path::new("/data/groups/7/0000000000000001.segment");

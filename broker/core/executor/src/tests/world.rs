@@ -37,7 +37,6 @@ pub struct World {
     pub compactions: Vec<CompactionJob<SimDisk>>,
     pub removes_elsewhere: bool,
     pub never_frees: bool,
-    pub may_journal: bool,
     pub next_overlap: Option<Monotonic>,
     pub removals: Vec<FileWork<SimDisk>>,
 }
@@ -62,10 +61,6 @@ impl Environment<SimDisk> for World {
 
     fn next_overlap(&self) -> Option<Monotonic> {
         self.next_overlap
-    }
-
-    fn may_journal(&self) -> bool {
-        self.may_journal
     }
 
     fn report(&mut self, command: ControllerCommand) {

@@ -33,10 +33,6 @@ pub(super) async fn connect(
     }
 }
 
-/// The error for a peer that cannot take part in a rolling upgrade.
-const FIRST_RELEASE: &str = "the other broker runs the first release of Raftline (0.1.0), which \
-    cannot be mixed with this version: stop all brokers, then start all of them with this version";
-
 /// Finds out why a peer closed a Raft connection without a reply, by sending it an empty gRPC request.
 ///
 /// Returns `None` if that request shows nothing wrong, or times out.
@@ -55,12 +51,6 @@ pub(super) async fn diagnose(
             .coordinate(CoordinateRequest::default())
             .await
             .err()?;
-        if status.code() == Code::Unimplemented {
-            return Some(LinkFailure::NotReached {
-                error: FIRST_RELEASE.to_owned(),
-                found: AddressState::FirstRelease,
-            });
-        }
 
         Some(LinkFailure::NotReached {
             // The status's own `Display` would add the debug form of its cause.

@@ -2,7 +2,6 @@
 
 use super::*;
 use crate::fixed_layout::FixedBatch;
-use crate::handshake::{FIXED_LAYOUT_VERSION, SEVERAL_BULK_VERSION};
 use crate::limits::PEER_BULK_CONNECTIONS_MAX;
 use crate::outbox::ConnectionClass;
 
@@ -26,12 +25,11 @@ impl MockPeer {
         }
     }
 
-    /// Accepts `count` connections from node 1, and welcomes each with the version `protocol`.
+    /// Accepts `count` connections from node 1, and welcomes each.
     async fn accept(
         &self,
         listener: &TcpListener,
         count: usize,
-        protocol: u32,
     ) -> BTreeMap<ConnectionClass, Caller> {
         let mut accepted = BTreeMap::new();
         for _ in 0..count {
@@ -39,9 +37,9 @@ impl MockPeer {
             let (from, writer) = socket.into_split();
             let mut reader = wire::FrameReader::new(from);
             let class = in_time(reader.preface()).await.unwrap();
-            in_time(reader.frame()).await.unwrap();
+            in_time(reader.hello()).await.unwrap();
 
-            let welcome = self.peers.shared.local.welcome(protocol);
+            let welcome = self.peers.shared.local.welcome();
             let mut connection = Caller {
                 reader,
                 writer,
@@ -59,7 +57,7 @@ impl MockPeer {
 
     /// Opens the bulk connection `number` to node 1, and waits for the welcome.
     async fn call(&self, addresses: &Addresses, number: u8) -> Caller {
-        let hello = Frame::Hello(self.peers.shared.local.hello(NodeId(1)));
+        let hello = self.peers.shared.local.hello(NodeId(1));
         let mut caller = Caller::call_as(ConnectionClass::Bulk(number), addresses, hello).await;
         assert!(matches!(caller.verdict().await, Verdict::Welcome(_)));
         caller
@@ -122,14 +120,8 @@ async fn assert_groups_stay_in_order(from: &Node, to: &mut Node) {
 }
 
 /// Reads one frame, and returns the number of its messages.
-async fn read_batch(connection: &mut Caller, protocol: u32) -> u64 {
+async fn read_batch(connection: &mut Caller) -> u64 {
     let frame = in_time(connection.reader.next()).await.unwrap();
-    if protocol < FIXED_LAYOUT_VERSION {
-        let Some(Frame::Batch(batch)) = wire::decode_protobuf(frame).unwrap().frame else {
-            panic!("the frame is not a batch")
-        };
-        return batch.messages.len() as u64;
-    }
 
     let mut batch = FixedBatch::new(frame).unwrap();
     let mut count = 0;
@@ -144,14 +136,13 @@ async fn read_batch(connection: &mut Caller, protocol: u32) -> u64 {
 async fn assert_first_carries_all_groups(
     from: &Node,
     accepted: &mut BTreeMap<ConnectionClass, Caller>,
-    protocol: u32,
 ) {
     send_to_all_groups(from, NodeId(2), 1);
 
     let first = accepted.get_mut(&ConnectionClass::FIRST_BULK).unwrap();
     let mut count = 0;
     while count < GROUPS {
-        count += read_batch(first, protocol).await;
+        count += read_batch(first).await;
     }
 }
 
@@ -192,29 +183,15 @@ async fn brokers_with_different_thread_counts_replicate_to_each_other() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 8)]
-async fn an_old_peer_gets_one_bulk_connection() {
-    for protocol in [6, FIXED_LAYOUT_VERSION] {
-        let (addresses, one, two) = listeners().await;
-        let mut one = Node::start(1, "c", &addresses, one);
-        let peer = MockPeer::new(&addresses);
-        let mut accepted = peer.accept(&two, 2, protocol).await;
-        one.connected().await;
-
-        assert!(two.accept().now_or_never().is_none(), "{protocol}");
-        assert_first_carries_all_groups(&one, &mut accepted, protocol).await;
-    }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 8)]
 async fn a_peer_that_closes_further_connections_is_served_on_one() {
     let (addresses, one, two) = listeners().await;
     let mut one = Node::start(1, "c", &addresses, one);
     let peer = MockPeer::new(&addresses);
-    let mut accepted = peer.accept(&two, 2, SEVERAL_BULK_VERSION).await;
+    let mut accepted = peer.accept(&two, 2).await;
 
     drop(in_time(two.accept()).await.unwrap());
     one.connected().await;
-    assert_first_carries_all_groups(&one, &mut accepted, SEVERAL_BULK_VERSION).await;
+    assert_first_carries_all_groups(&one, &mut accepted).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 8)]
@@ -222,13 +199,13 @@ async fn one_broken_connection_closes_all_and_the_count_is_chosen_again() {
     let (addresses, one, two) = listeners().await;
     let mut one = Node::start(1, "c", &addresses, one);
     let peer = MockPeer::new(&addresses);
-    let mut accepted = peer.accept(&two, 5, SEVERAL_BULK_VERSION).await;
+    let mut accepted = peer.accept(&two, 5).await;
     one.connected().await;
 
     send_to_all_groups(&one, NodeId(2), 1);
     for number in 0..PEER_BULK_CONNECTIONS_MAX {
         let connection = accepted.get_mut(&ConnectionClass::Bulk(number)).unwrap();
-        assert!(read_batch(connection, SEVERAL_BULK_VERSION).await > 0);
+        assert!(read_batch(connection).await > 0);
     }
 
     drop(accepted.remove(&ConnectionClass::Bulk(2)));
@@ -236,10 +213,11 @@ async fn one_broken_connection_closes_all_and_the_count_is_chosen_again() {
         in_time(async { while connection.reader.next().await.is_ok() {} }).await;
     }
 
-    // The peer returns with an older release.
-    let mut accepted = peer.accept(&two, 2, FIXED_LAYOUT_VERSION).await;
+    // The peer returns, and accepts no further connections.
+    let mut accepted = peer.accept(&two, 2).await;
+    drop(in_time(two.accept()).await.unwrap());
     one.connected().await;
-    assert_first_carries_all_groups(&one, &mut accepted, FIXED_LAYOUT_VERSION).await;
+    assert_first_carries_all_groups(&one, &mut accepted).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

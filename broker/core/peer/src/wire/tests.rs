@@ -1,57 +1,47 @@
 use super::*;
-use raftline_proto::peer::{Append, Applied, Batch, Hello, Side};
+use crate::fixed_layout::{Endpoints, encode_protobuf};
+use raftline_proto::ids::Incarnation;
+use raftline_proto::peer::Append;
 use std::future::poll_fn;
 use std::task::Waker;
 use tokio::io::{AsyncWriteExt, duplex};
 
-/// Builds a batch of three messages: one without entries, an append, and a message outside Raft. The last two have
-/// `bytes` of entries each.
-fn batch(bytes: usize) -> PeerFrame {
-    let entries: Bytes = (0..=250).cycle().take(bytes).collect();
-    let bodies = [
-        Body::Append(Append {
+/// Queues a batch with one append.
+fn push_batch(outgoing: &mut SendBuffer, entries: Bytes) {
+    let append = GroupMessage {
+        group: 7,
+        message: Some(Body::Append(Append {
             term: 3,
-            entries: entries.clone(),
-            ..Append::default()
-        }),
-        Body::Applied(Applied { index: 9 }),
-        Body::Side(Side {
-            message: None,
             entries,
-        }),
-    ];
-
-    let messages = bodies
-        .into_iter()
-        .map(|body| GroupMessage {
-            group: 7,
-            message: Some(body),
-        })
-        .collect();
-
-    PeerFrame {
-        frame: Some(Frame::Batch(Batch {
-            messages,
-            ..Batch::default()
+            ..Append::default()
         })),
-    }
+    };
+    let endpoints = Endpoints {
+        from: Incarnation(1),
+        to: Incarnation(2),
+    };
+    encode_protobuf(vec![append], endpoints, outgoing);
 }
 
-fn hello() -> PeerFrame {
-    PeerFrame {
-        frame: Some(Frame::Hello(Hello {
-            from_node: 2,
-            ..Hello::default()
-        })),
-    }
-}
-
-fn encoded(frames: impl IntoIterator<Item = PeerFrame>) -> Vec<u8> {
+/// Returns the frame of a batch with `bytes` of entries.
+fn batch(bytes: usize) -> Bytes {
     let mut outgoing = SendBuffer::default();
-    for frame in frames {
-        outgoing.push_frame(frame);
+    push_batch(&mut outgoing, (0..=250).cycle().take(bytes).collect());
+    outgoing.into_bytes()
+}
+
+fn hello() -> Hello {
+    Hello {
+        from_node: 2,
+        cluster_name: "a cluster".to_owned(),
+        ..Hello::default()
     }
-    outgoing.parts.into_iter().flatten().collect()
+}
+
+fn hello_frame() -> Vec<u8> {
+    let mut outgoing = SendBuffer::default();
+    outgoing.push_hello(hello());
+    outgoing.into_bytes().into()
 }
 
 #[tokio::test]
@@ -70,10 +60,10 @@ async fn frames_are_reassembled_from_pieces_of_any_size() {
     for piece_bytes in [1, 7, 4096, 1 << 20] {
         let (mut writing, reading) = duplex(piece_bytes);
         let mut outgoing = SendBuffer::with_preface(ConnectionClass::FIRST_BULK);
-        outgoing.push_frame(hello());
+        outgoing.push_hello(hello());
         for size in sizes {
             outgoing.push_keep_alive();
-            outgoing.push_frame(batch(size));
+            outgoing.push_part(batch(size));
         }
 
         tokio::spawn(
@@ -82,17 +72,17 @@ async fn frames_are_reassembled_from_pieces_of_any_size() {
 
         let mut reader = FrameReader::new(reading);
         assert_eq!(reader.preface().await.unwrap(), ConnectionClass::FIRST_BULK);
-        assert_eq!(reader.frame().await.unwrap(), hello());
+        assert_eq!(reader.hello().await.unwrap(), Some(hello()));
 
         for size in sizes {
             assert!(
-                reader.frame().await.unwrap() == batch(size),
+                reader.next().await.unwrap() == batch(size)[SIZE_BYTES..],
                 "{size} in pieces of {piece_bytes}"
             );
         }
 
         assert_eq!(
-            reader.frame().await.unwrap_err().kind(),
+            reader.hello().await.unwrap_err().kind(),
             io::ErrorKind::UnexpectedEof
         );
     }
@@ -100,43 +90,42 @@ async fn frames_are_reassembled_from_pieces_of_any_size() {
 
 #[test]
 fn large_entries_are_sent_without_a_copy() {
-    let mut frame = batch(4096);
+    let entries = Bytes::from(vec![0; 4096]);
+    let place = entries.as_ptr();
+
     let mut outgoing = SendBuffer::default();
-    let place = entries_of(&mut messages_of(&mut frame)[0])
-        .unwrap()
-        .as_ptr();
-    outgoing.push_frame(frame);
+    push_batch(&mut outgoing, entries);
     assert_eq!(outgoing.parts[1].as_ptr(), place);
 }
 
 #[tokio::test]
 async fn frame_size_is_limited_before_and_after_the_handshake() {
     let too_large = u32::try_from(MESSAGE_BYTES_MAX + 1).unwrap().to_le_bytes();
-    let stranger = encoded([batch(limits::PEER_HANDSHAKE_BYTES_MAX)]);
+    let stranger = batch(limits::PEER_HANDSHAKE_BYTES_MAX).to_vec();
     for (bytes, sound) in [
         (stranger, 0),
-        ([&encoded([hello()])[..], &too_large].concat(), 1),
+        ([&hello_frame()[..], &too_large].concat(), 1),
     ] {
         let mut reader = FrameReader::new(io::Cursor::new(bytes));
         for _ in 0..sound {
-            reader.frame().await.unwrap();
+            reader.hello().await.unwrap();
         }
-        let error = reader.frame().await.unwrap_err();
+        let error = reader.hello().await.unwrap_err();
         assert!(error.to_string().contains("exceeds the limit"), "{error}");
     }
 }
 
 #[tokio::test]
 async fn no_altered_byte_makes_the_reader_panic() {
-    let sound = encoded([batch(20)]);
+    let sound = hello_frame();
     let mut refused = 0;
     for (at, value) in (0..sound.len()).flat_map(|at| [0, 1, 0x7f, 0xff].map(|value| (at, value))) {
         let mut bytes = sound.clone();
         bytes[at] = value;
-        let read = FrameReader::new(io::Cursor::new(bytes)).frame().await;
+        let read = FrameReader::new(io::Cursor::new(bytes)).hello().await;
         refused += usize::from(read.is_err_and(|error| error.kind() == io::ErrorKind::InvalidData));
     }
-    assert!(refused > 50, "{refused}");
+    assert!(refused > 20, "{refused}");
 }
 
 #[tokio::test]
@@ -148,7 +137,7 @@ async fn silence_counts_only_while_the_reader_waits() {
         watch.count_tick().expect("nobody reads");
     }
 
-    let mut reading = std::pin::pin!(reader.frame());
+    let mut reading = std::pin::pin!(reader.hello());
     for _ in 0..10 {
         writing.write_all(&[0; SIZE_BYTES]).await.unwrap();
         assert!(

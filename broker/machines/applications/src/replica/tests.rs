@@ -246,39 +246,27 @@ fn stored_records_keep_their_bytes() {
     }
 }
 
-fn set_feature_level(replica: &mut Replica, feature_level: u32) {
-    let image = MetadataImage {
-        feature_level,
-        ..MetadataImage::default()
-    };
-    let history = LogHistory::new(&image, TopicId(1), PartitionIndex(0));
-
-    replica.history_changed(Now::default(), &history, &mut Vec::new());
-}
-
 #[test]
-fn the_first_command_of_feature_level_17_changes_the_eviction_for_good() {
-    let mut leading = leader(u64::MAX);
+fn the_first_new_command_in_an_old_log_changes_the_eviction_for_good() {
+    // The sessions end with an empty reply, which is a 2, or with the mark of the later rule.
+    let last_byte = |replica: &Replica| replica.sessions.encode().pop();
+
     let mut following = follower();
     load(
         &mut following,
         0,
         &LogRecord::OpenSession { nonce: SESSION.0 },
     );
+    load(&mut following, 1, &logged(command(1, b"a")));
+    assert_eq!(last_byte(&following), Some(2));
 
-    // The last command comes from a leader whose metadata lags.
-    for (offset, level, kind, last_byte) in [(1, 16, 2, 2), (2, 17, 6, 1), (3, 16, 2, 1)] {
-        set_feature_level(&mut leading, level);
-        let record = propose(&mut leading, offset, b"a").unwrap();
-        assert_eq!(record.encode()[0], kind);
+    let record = propose(&mut leader(u64::MAX), 2, b"a").unwrap();
+    assert_eq!(record.encode()[0], 6);
+    load(&mut following, 2, &record);
+    assert_eq!(last_byte(&following), Some(1));
 
-        commit(&mut leading, &record);
-        load(&mut following, offset, &record);
-        assert_eq!(following.sessions, leading.sessions);
-
-        // The sessions end with an empty reply, which is a 2, or with the mark of the later rule.
-        assert_eq!(following.sessions.encode().pop(), Some(last_byte));
-    }
+    load(&mut following, 3, &logged(command(3, b"a")));
+    assert_eq!(last_byte(&following), Some(1));
 }
 
 #[test]

@@ -10,7 +10,6 @@ use super::expression_cache::{Catalog, TopicNames};
 use super::leader::{LeaderContext, ProtocolState};
 use super::limits::{
     COMPARED_GROUPS_MAX, COMPARED_OFFSETS_MAX, EXPIRED_RECORDS_MAX, OFFSET_RETENTION_LEVEL,
-    UNSUBSCRIBED_EXPIRY_LEVEL,
 };
 use super::offsets::offset_record;
 use super::record::{GroupRecord, OffsetValue};
@@ -109,11 +108,6 @@ impl LeaderContext<'_> {
     /// Compares offsets with their groups' subscriptions, starting at the group `from`. Returns the group at which the
     /// next pass must resume, if this one stopped at a limit.
     fn expire_unsubscribed(&mut self, from: &str) -> Option<String> {
-        let image = self.turn.config.group_configs.as_ref()?.0();
-        if image.feature_level < UNSUBSCRIBED_EXPIRY_LEVEL {
-            return None;
-        }
-
         let store = self.store;
         let groups = store.offsets.range::<str, _>((Included(from), Unbounded));
         let mut records = Vec::new();

@@ -11,7 +11,7 @@ use raftline_shard::controller::group_configs::{
     CONSUMER_HEARTBEAT_INTERVAL, CONSUMER_SESSION_TIMEOUT, own_duration,
 };
 use raftline_shard::image::MetadataImage;
-use raftline_shard::limits::{CLUSTER_PARTITIONS_MAX, ROW_TIMES_LEVEL};
+use raftline_shard::limits::CLUSTER_PARTITIONS_MAX;
 use raftline_shard::topic_configs::ConfigKey;
 
 /// The operator's settings. Each field names the equivalent Kafka config.
@@ -307,9 +307,6 @@ pub const COMPARED_GROUPS_MAX: usize = 1_000;
 
 /// The number of offsets after which an expiry pass compares no further group with its subscription.
 pub const COMPARED_OFFSETS_MAX: usize = 100_000;
-
-/// The feature level from which the offsets of unsubscribed topics are marked and expire: level 17.
-pub const UNSUBSCRIBED_EXPIRY_LEVEL: u32 = ROW_TIMES_LEVEL;
 
 /// How long a consumer group waits after a rejected append before it retries work such as removing an expired member or
 /// reacting to a topic change.

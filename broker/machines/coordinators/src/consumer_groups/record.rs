@@ -99,7 +99,7 @@ pub struct OffsetValue {
     /// The history stamp at which the offset is valid, if it is known.
     pub stamp: Option<HistoryStamp>,
     /// The time at which an expiry pass found that the group's members do not subscribe to the topic. Always `None` in
-    /// a pending offset, and below [`super::limits::UNSUBSCRIBED_EXPIRY_LEVEL`].
+    /// a pending offset.
     pub unsubscribed_since: Option<Timestamp>,
     /// The end of the retention time that the commit chose. Always `None` in a pending offset, and below
     /// [`super::limits::OFFSET_RETENTION_LEVEL`].

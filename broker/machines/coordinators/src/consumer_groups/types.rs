@@ -40,7 +40,7 @@ pub enum GroupRequest {
     Leave(LeaveGroup),
     /// OffsetCommit (API 8).
     OffsetCommit(OffsetCommit),
-    /// Offsets from the source of a cluster link. Since feature level 16.
+    /// Offsets from the source of a cluster link.
     OffsetCopy(OffsetCopy),
     /// TxnOffsetCommit (API 28).
     TransactionalCommit(OffsetCommit, VerifiedTransaction),

@@ -19,7 +19,6 @@ use alloc::string::String;
 use core::time::Duration;
 use raftline_proto::limits::TOPIC_NAME_BYTES_MAX;
 use raftline_proto::ordering::CollectOrdered;
-use raftline_shard::upgrade_hint::upgrade_hint;
 
 /// Validates a request without looking at its group.
 ///
@@ -226,7 +225,10 @@ pub(super) fn check_subscription_size<'a>(
     } else if count > SHORT_SUBSCRIPTION_TOPICS_MAX
         && config.feature_level() < LONG_SUBSCRIPTIONS_LEVEL
     {
-        upgrade_hint(LONG_SUBSCRIPTIONS_LEVEL, config.feature_level())
+        format!(
+            "that needs feature level {LONG_SUBSCRIPTIONS_LEVEL}. Upgrade all brokers, then run `raftline cluster \
+             upgrade finalize`"
+        )
     } else {
         return Ok(());
     };

@@ -46,9 +46,6 @@ pub const REREAD_RECORDS_MAX: usize = 4096;
 /// The most records that a worker holds along with a record that was lost twice, including that record.
 pub const SUSPECTS_AT_ONCE: usize = 8;
 
-/// The feature level from which brokers ask each other to pause a worker.
-pub const WORKER_PAUSES_LEVEL: u32 = 16;
-
 /// The most dead letters that a queue writes at once.
 pub const DEAD_LETTERS_AT_ONCE: usize = 256;
 

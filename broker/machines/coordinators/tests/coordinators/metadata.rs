@@ -7,7 +7,8 @@ use raftline_proto::metadata::{
 };
 use raftline_shard::controller::apply::apply;
 use raftline_shard::image::MetadataImage;
-use raftline_shard::limits::{RECOVERY_TERMS, SETBACKS_LEVEL};
+use raftline_shard::limits::FEATURE_LEVEL_MIN;
+use raftline_shard::limits::RECOVERY_TERMS;
 
 /// The id of the topic that stores the coordinator.
 pub const OWN: u128 = 100;
@@ -19,7 +20,7 @@ impl Metadata {
     /// Creates the coordinator's topic, and then the given one, whose Raft group is 9.
     pub fn with_topic(name: &str, id: u128) -> Self {
         let mut metadata = Self(MetadataImage {
-            feature_level: SETBACKS_LEVEL,
+            feature_level: FEATURE_LEVEL_MIN,
             next_group: GroupId(8),
             ..MetadataImage::default()
         });

@@ -9,7 +9,6 @@ use core::time::Duration;
 use raftline_proto::batch::Record;
 use raftline_proto::ids::{Offset, Term};
 use raftline_proto::time::{Monotonic, Now};
-use raftline_shard::limits::RECOVERY_TERMS;
 
 /// The state machine's progress through the log.
 #[derive(Debug, Default)]
@@ -332,8 +331,7 @@ impl<M: Machine> Runtime<M> {
     fn ends_at_setback(&self) -> bool {
         match self.history.own_setback() {
             Some(setback) => self.feed.position <= setback.end,
-            // Below feature level 16, only the term reveals a recovery.
-            None => self.history.stamp().is_none() && self.feed.term.0 >= RECOVERY_TERMS,
+            None => self.history.follows_unrecorded_setback(self.feed.term),
         }
     }
 

@@ -57,7 +57,8 @@ pub struct CommandSpec {
     pub arity: i8,
     pub access: Access,
     pub key_spec: KeySpec,
-    /// Whether the command needs [`REDIS_EXTENSIONS_LEVEL`](raftline_shard::limits::REDIS_EXTENSIONS_LEVEL).
+    /// Whether the command goes beyond the basic data types, as scripts, streams and blocking commands do. A failover
+    /// then closes the connection, whatever the table's setting.
     pub is_extension: bool,
     /// True for all writes, and for the reads that a follower cannot serve.
     pub needs_leader: bool,
@@ -264,13 +265,6 @@ impl CommandSpec {
     #[must_use]
     pub fn is_scripting(&self) -> bool {
         self.is_extension && find_in(scripting::COMMANDS, self.name.as_bytes()).is_some()
-    }
-
-    /// Returns whether a call is an extension, or names a database other than 0.
-    #[must_use]
-    pub fn needs_extensions(&self, args: &[&[u8]]) -> bool {
-        let names_database = |pair: &[&[u8]]| arguments::is(pair[0], "db") && pair[1] != b"0";
-        self.is_extension || (self.name == "copy" && args.windows(2).skip(3).any(names_database))
     }
 
     /// Returns whether the command may have `count` arguments, including its name.

@@ -79,11 +79,6 @@ impl From<String> for Failure {
 pub(super) const WRONG_TYPE: Failure =
     Failure::fixed("WRONGTYPE Operation against a key holding the wrong kind of value");
 
-const REMOVAL_TOO_LARGE: Failure = Failure::Limit(Cow::Borrowed(
-    "ERR nothing was changed, because one command or transaction may remove at most 10 MiB until the cluster's \
-     upgrade is finalized. Run `raftline cluster upgrade finalize`, or remove fewer elements at a time",
-));
-
 /// A store with its changes that have not been logged yet.
 #[derive(Debug, Default)]
 pub(super) struct Database {
@@ -98,8 +93,6 @@ pub(super) struct Database {
     pub user: u64,
     /// Whether the table can have several regions. It then has only database 0.
     pub is_sharded: bool,
-    /// Whether the cluster has reached [`LARGE_REMOVALS_LEVEL`](super::limits::LARGE_REMOVALS_LEVEL).
-    pub allows_large_removals: bool,
     /// `None` while the table sends no keyspace notifications.
     pub notifications: Option<NotificationFlags>,
     /// A restart of a split that has not been reported yet.
@@ -590,14 +583,10 @@ impl Database {
     fn change_within_limit(&mut self, change: CellChange) -> Result<bool, Failure> {
         let counted_cost = self.pending.cost - self.step_start - self.exempt_cost;
 
-        if change.is_deletion && self.allows_large_removals {
+        if change.is_deletion {
             self.exempt_cost += change.cost();
         } else if counted_cost + change.cost() > CHANGE_BYTES_MAX {
-            return Err(if change.is_deletion {
-                REMOVAL_TOO_LARGE
-            } else {
-                Failure::ChangeTooLarge
-            });
+            return Err(Failure::ChangeTooLarge);
         }
 
         Ok(self.change(change))

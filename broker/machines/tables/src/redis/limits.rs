@@ -63,9 +63,6 @@ pub const UPKEEP_PAUSE: Duration = Duration::from_millis(5);
 /// The pause after a step has failed. It is also the longest wait for an expiry, because the wall clock can change.
 pub const UPKEEP_RETRY: Duration = Duration::from_millis(500);
 
-/// The feature level from which a command or transaction may remove any number of keys and elements.
-pub const LARGE_REMOVALS_LEVEL: u32 = 17;
-
 /// The cost of the names in one list of a large removal. The tombstones of a list are logged in one batch.
 pub const REMOVAL_LIST_BYTES: u64 = 512 << 10;
 
@@ -122,9 +119,6 @@ pub const USER_WAITS_MAX: usize = 250_000;
 
 /// The most work of matching one batch's keyspace notifications with one feed's patterns. A feed that needs more ends.
 pub const NOTIFICATIONS_WORK: u64 = 2_000_000;
-
-/// The feature level from which every leader tracks the keys that clients cache.
-pub const TRACKING_LEVEL: u32 = 17;
 
 /// The memory of a tracked key beyond its name.
 pub const TRACKED_KEY_OVERHEAD_BYTES: usize = 256;

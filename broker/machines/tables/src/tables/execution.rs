@@ -2,7 +2,7 @@
 
 use super::deletions::{DeletionId, DeletionScope};
 use super::entry::{Entry, Stamps};
-use super::limits::{CHANGE_BYTES_MAX, LEASE_KEY_BYTES_MAX, MESSAGE_BYTES_MAX, RESPONSE_BYTES_MAX};
+use super::limits::{BULK_DELETION_BYTES, CHANGE_BYTES_MAX, MESSAGE_BYTES_MAX, RESPONSE_BYTES_MAX};
 use super::pages::PagedAnswers;
 use super::pieces::{self, EntryRole};
 use super::ranges::{self, KeyRange, ResponseSize};
@@ -34,8 +34,8 @@ pub(super) struct Execution<'a> {
     pub unsent_bytes: usize,
     /// The size of the keys that were deleted in bulk.
     pub bulk_key_bytes: u64,
-    /// The cost of the records above which keys are deleted in bulk. `None` if the feature level does not allow that.
-    pub bulk_threshold: Option<u64>,
+    /// The cost of the records above which keys are deleted in bulk.
+    pub bulk_threshold: u64,
     size: ResponseSize,
 }
 
@@ -62,7 +62,7 @@ impl<'a> Execution<'a> {
             size: ResponseSize::new(reserved_bytes),
             unsent_bytes: 0,
             bulk_key_bytes: 0,
-            bulk_threshold: None,
+            bulk_threshold: BULK_DELETION_BYTES,
         }
     }
 
@@ -141,13 +141,7 @@ impl<'a> Execution<'a> {
     pub fn delete(&mut self, scope: DeletionScope) -> Result<usize, TableError> {
         let revision = self.before.revision + 1;
         let cost: u64 = self.store.keys_in(&scope).map(Entry::key_cost).sum();
-        let is_bulk = cost > 0
-            && self
-                .bulk_threshold
-                .is_some_and(|bytes| self.bytes + cost > bytes);
-        if !is_bulk && self.bytes + cost > CHANGE_BYTES_MAX {
-            return Err(TableError::ChangeTooLarge);
-        }
+        let is_bulk = cost > 0 && self.bytes + cost > self.bulk_threshold;
 
         let tombstones = self.store.tombstones(&scope, revision);
         let count = tombstones.len();
@@ -260,13 +254,6 @@ impl<'a> Execution<'a> {
             .transpose()?
             .flatten();
         self.change(entry)?;
-
-        if lease != 0
-            && self.bulk_threshold.is_none()
-            && self.store.lease_key_bytes(lease) > LEASE_KEY_BYTES_MAX
-        {
-            return Err(TableError::LeaseFull);
-        }
 
         Ok(PutResponse {
             header: header(revision),

@@ -5,8 +5,7 @@ use super::execution::{Execution, header};
 use super::lease_clock::LeaseClock;
 use super::limits::{
     AMPLIFIED_BYTES_MIN, CHECKPOINT_INTERVAL, ENTRY_OVERHEAD_BYTES, EXPIRIES_AT_ONCE, EXPIRY_RETRY,
-    HELD_ANSWERS_MAX, LEASE_KEY_BYTES_MAX, LOST_LEASE_TTL, PLANNED_BYTES_MAX, SWEEP_BATCH_BYTES,
-    SWEEP_RETRY, TTL_MIN,
+    HELD_ANSWERS_MAX, LOST_LEASE_TTL, PLANNED_BYTES_MAX, SWEEP_BATCH_BYTES, SWEEP_RETRY, TTL_MIN,
 };
 use super::lineage::Lineage;
 use super::memory::MemoryShare;
@@ -190,7 +189,7 @@ pub(super) struct Planner<'a> {
     pub memory: &'a MemoryShare,
     pub quota_bytes: u64,
     /// See [`Execution::bulk_threshold`].
-    pub bulk_threshold: Option<u64>,
+    pub bulk_threshold: u64,
     pub pages: &'a mut PagedAnswers,
     pub outputs: &'a mut TableOutputs,
 }
@@ -541,8 +540,7 @@ impl Planner<'_> {
 
         let before = self.store.head;
         let mut execution = Execution::new(self.store, before, None);
-        // A larger lease proves the feature level, even if this broker's metadata is behind.
-        execution.bulk_threshold = self.bulk_threshold.or(Some(LEASE_KEY_BYTES_MAX));
+        execution.bulk_threshold = self.bulk_threshold;
         execution
             .delete(DeletionScope::Lease(id))
             .expect("a bulk deletion has no size limit");

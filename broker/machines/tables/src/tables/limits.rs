@@ -20,10 +20,6 @@ pub const PAGED_IDLE_TIME: Duration = Duration::from_secs(60);
 /// Replaces [`PAGED_IDLE_TIME`] when another answer needs the memory.
 pub const PAGED_STALL_TIME: Duration = Duration::from_secs(5);
 
-/// The feature level that allows bulk deletions, and leases of any size. A table recognises it by the history's stamp.
-pub const BULK_DELETIONS_LEVEL: u32 = 16;
-const _: () = assert!(BULK_DELETIONS_LEVEL == raftline_shard::limits::SETBACKS_LEVEL);
-
 /// The cost of a request's records above which it deletes in bulk. Its puts then still fit [`CHANGE_BYTES_MAX`].
 pub const BULK_DELETION_BYTES: u64 = 8 << 20;
 
@@ -54,10 +50,6 @@ pub const CONTAINER_BYTES: u64 = 200;
 
 /// The size limit of the records that one request writes, so that they fit one batch of 16 MiB with their headers.
 pub const CHANGE_BYTES_MAX: u64 = 10 << 20;
-
-/// The size limit of one lease's keys, without their values, below [`BULK_DELETIONS_LEVEL`]. Ending the lease then
-/// stays within [`CHANGE_BYTES_MAX`].
-pub const LEASE_KEY_BYTES_MAX: u64 = 8 << 20;
 
 /// The most answers that wait for a commit. Further writes are delayed by a retriable error.
 pub const HELD_ANSWERS_MAX: usize = 10_000;
@@ -135,10 +127,6 @@ pub fn history_bytes_max(quota_bytes: u64) -> u64 {
 pub const fn is_nearly_full(bytes: u64, limit_bytes: u64) -> bool {
     bytes > limit_bytes - limit_bytes / 10
 }
-
-/// The feature level from which a table can be exported and imported. Older brokers would take imported keys for
-/// changes, and disorder their history.
-pub const TRANSFER_LEVEL: u32 = 16;
 
 /// The size limit of an imported chunk. The largest key and value fit, together with their revisions.
 pub const IMPORT_BYTES_MAX: usize = 2 << 20;

@@ -17,7 +17,7 @@ pub struct Author<'a> {
 }
 
 impl<'a> Author<'a> {
-    /// Returns `None` if the config was never changed, or while ACLs were off, or below [`AUTHORS_LEVEL`].
+    /// Returns `None` if the config was never changed, or only while ACLs were off, or only by a release before 0.3.0.
     #[must_use]
     pub fn of(configs: &'a BTreeMap<String, String>, name: &str) -> Option<Self> {
         let (groups, rest) = UserGroups::split_from(configs.get(&author_key(name))?);
@@ -79,9 +79,6 @@ const SUFFIX: &str = ".author";
 
 /// The name under which a broker adds the author to the changes that it sends to the controller.
 pub const AUTHOR: &str = "raftline.author";
-
-/// The feature level from which the controller records authors.
-pub const AUTHORS_LEVEL: u32 = 16;
 
 /// The configs that decide which records are copied to which dead-letter topic.
 pub const DEAD_LETTER_CONFIGS: [&str; 5] = [

@@ -5,7 +5,7 @@ use crate::controller::internal_topics::is_internal;
 use crate::controller::plan::{add_partitions, alter_topic, create_topic};
 use crate::controller::situation::{Plan, Situation};
 use crate::image::{MetadataImage, TopicImage};
-use crate::limits::{ADOPTION_TIMES_LEVEL, LINK_COMMAND_TOPICS_MAX};
+use crate::limits::LINK_COMMAND_TOPICS_MAX;
 use crate::topic_configs::links::{
     READ_ONLY, check_altered, check_linkable, is_read_only, outdated_configs,
 };
@@ -121,9 +121,7 @@ pub(super) fn adopt(image: &MetadataImage, link: &str, adoption: Adoption) -> Re
     configs.remove(READ_ONLY);
 
     let mut state = first_state(link, adoption.source_id, generation);
-    if image.feature_level >= ADOPTION_TIMES_LEVEL {
-        state.adopted_synced_at = adoption.synced_at;
-    }
+    state.adopted_synced_at = adoption.synced_at;
 
     Ok(vec![
         topic_record(id, state),

@@ -49,7 +49,7 @@ impl UserGroups {
     }
 
     /// Returns a text that holds the groups and then `rest`, which must not start with `Group:`. Without groups, that is
-    /// `rest` itself, which is all that brokers below feature level 17 can read.
+    /// `rest` itself.
     #[must_use]
     pub fn prepend_to(&self, rest: &str) -> String {
         [self.text(), rest].concat()

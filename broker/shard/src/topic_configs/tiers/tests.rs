@@ -1,7 +1,6 @@
 use super::*;
-use crate::limits::TIERING_LEVEL;
 use crate::topic_configs::links::copied_configs;
-use crate::topic_configs::{CONFIG_KEYS, Settings, check_config_level};
+use crate::topic_configs::{CONFIG_KEYS, Settings};
 use alloc::vec::Vec;
 use raftline_proto::ids::TopicId;
 
@@ -131,21 +130,8 @@ fn a_default_local_retention_spares_topics_that_stay_on_disk() {
 }
 
 #[test]
-fn new_values_need_the_feature_level_and_are_not_copied_by_links() {
-    let new =
+fn links_copy_no_config_of_the_tiers() {
+    let own =
         configs("tiered local.retention.ms=5 raftline.backup=true remote.log.copy.disable=true");
-    for (name, value) in &new {
-        assert!(check_config_level(name, value, TIERING_LEVEL - 1).is_err());
-        assert_eq!(check_config_level(name, value, TIERING_LEVEL), Ok(()));
-    }
-    assert_eq!(copied_configs(&new).unwrap().configs, Configs::new());
-
-    let released = configs("remote.copy.lag.ms=9 remote.storage.enable=FALSE");
-    for key in CONFIG_KEYS {
-        assert!(
-            !needs_level(key.name, &effective(&key, &released, 1)),
-            "{}",
-            key.name
-        );
-    }
+    assert_eq!(copied_configs(&own).unwrap().configs, Configs::new());
 }

@@ -49,41 +49,6 @@ fn an_isolated_replica_fails_the_read_instead_of_hanging() {
 }
 
 #[test]
-fn a_follower_reads_as_soon_as_it_learns_the_feature_level_of_its_leader() {
-    let (mut world, group) = World::with_topic();
-    world.converged(group);
-    let leader = world.leader(group);
-    let follower = [N1, N2, N3]
-        .into_iter()
-        .find(|node| *node != leader)
-        .expect("one of two");
-
-    let reported = |feature_level_max| {
-        let change = LivenessChange::Condition(Condition {
-            feature_level_max,
-            ..Condition::default()
-        });
-        Event::Liveness {
-            peer: leader,
-            change,
-        }
-    };
-
-    // A broker that has just started may know its leader, but not yet whether that leader supports ReadIndex.
-    world.node(follower).submit(reported(0));
-    let request = world.ask(follower, |request| Event::Barrier {
-        request,
-        group,
-        assurance: Assurance::Lease,
-    });
-
-    world.run_for(Duration::from_millis(50));
-    assert!(!world.answers.contains_key(&request));
-    world.node(follower).submit(reported(u32::MAX));
-    assert!(matches!(world.shard_answer(request), Reply::Assured(Ok(_))));
-}
-
-#[test]
 fn a_learner_reads_acknowledged_entries() {
     let mut world = World::registered();
     let learner = NodeId(4);

@@ -13,7 +13,6 @@ use core::time::Duration;
 use raftline_proto::ids::{Index, NodeId};
 use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::time::Monotonic;
-use raftline_shard::limits::BALANCER_LEVEL;
 
 /// The history of the brokers since this one became the controller. Earlier observations are not used, because they
 /// may stem from the minority side of a network partition.
@@ -278,7 +277,5 @@ fn is_upgrading(observation: &Observation<'_>) -> bool {
         .filter_map(|node| observation.report(*node));
     let versions: BTreeSet<&str> = reports.map(|report| &*report.version).collect_set();
 
-    level < BALANCER_LEVEL
-        || versions.len() > 1
-        || conditions.any(|condition| condition.feature_level_max > level)
+    versions.len() > 1 || conditions.any(|condition| condition.feature_level_max > level)
 }

@@ -204,10 +204,7 @@ impl<L: LeaderLog> Archiver<L> {
                 .retain(|_, first| log.start_offset.max(*first) >= log.last_stable_offset);
         }
 
-        let (mut row, parts) = builder.finish(offsets.start..up_to, open, self.log.now().wall);
-        if !self.policy.stores_times {
-            row.times = None;
-        }
+        let (row, parts) = builder.finish(offsets.start..up_to, open, self.log.now().wall);
 
         self.bucket.put(&self.folder.key_of(id), parts).await?;
         Ok((row, decided_up_to))

@@ -51,7 +51,7 @@ pub(super) fn check(mut frames: FrameReader<'_>) -> anyhow::Result<Inventory> {
     Ok(inventory)
 }
 
-/// Checks the table, and raises its revision. That proves the permissions and the feature level before a key is deleted.
+/// Checks the table, and raises its revision. That proves the permissions before a key is deleted.
 pub(super) async fn prepare(
     table: &Table,
     args: &ImportArgs,

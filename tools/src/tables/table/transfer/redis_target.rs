@@ -28,7 +28,6 @@ pub(super) fn check(mut frames: FrameReader<'_>) -> anyhow::Result<Inventory> {
         let command = parse(&frame)?;
         inventory.cost +=
             least_cost(&command).ok_or_else(|| corrupt("a command is not one that exports use"))?;
-        inventory.has_streams |= command[0].starts_with(b"X");
         inventory.has_databases |= frame[0] > 0;
 
         let name = command[if command[0] == b"XGROUP" { 2 } else { 1 }];
@@ -55,11 +54,6 @@ pub(super) async fn prepare(
         Code::WrongType,
         "the data has keys outside database 0, which a sharded table cannot hold. Choose an unsharded table"
     );
-
-    if inventory.has_streams || inventory.has_databases {
-        // This fails below the feature level of both, even on a broker that ignores the database's number.
-        redis_keys::read(table, &[vec![b"XINFO", b"HELP"]]).await?;
-    }
 
     for database in 0..DATABASES {
         match table

@@ -8,7 +8,6 @@ use raftline_proto::ids::{GroupId, Index, NodeId, Offset, Term};
 use raftline_proto::time::Monotonic;
 use raftline_raft::types::{Alarm, Role};
 use raftline_shard::image::MetadataImage;
-use raftline_shard::limits::{JOURNAL_LEVEL, LAZY_WRITES_LEVEL};
 use raftline_shard::types::{
     ControllerCommand, CopyCheck, Event, FailureCause, RemovalReason, RequestId, ShardAlarm,
 };
@@ -42,8 +41,6 @@ pub(super) struct ShardEnvironment<S: PeerSender> {
     pub(super) cold_reads: ColdReadPacer<(RequestId, OutReply)>,
     /// The fetch whose response must be delayed, while the executor handles its read from disk.
     pub(super) paced_fetch: Option<RequestId>,
-    /// The feature level of the metadata that the shard follows.
-    pub(super) feature_level: u32,
     /// A batch of fsyncs that the shard's thread runs itself, instead of passing it to the shared fsync threads. Its
     /// result goes to `own_inbox`.
     pub(super) own_round: Option<SyncRound<RealDisk>>,
@@ -64,7 +61,6 @@ impl<S: PeerSender> ShardEnvironment<S> {
             replies: TurnReplies::default(),
             cold_reads: ColdReadPacer::new(),
             paced_fetch: None,
-            feature_level: 0,
             rounds: RoundTimer::default(),
             leaders_changed: false,
         }
@@ -133,14 +129,6 @@ impl<S: PeerSender> Environment<RealDisk> for ShardEnvironment<S> {
 
     fn next_overlap(&self) -> Option<Monotonic> {
         self.rounds.next_overlap
-    }
-
-    fn may_journal(&self) -> bool {
-        self.links.view.image().feature_level >= JOURNAL_LEVEL
-    }
-
-    fn may_write_lazily(&self) -> bool {
-        self.feature_level >= LAZY_WRITES_LEVEL
     }
 
     fn open_log(&mut self, job: OpenJob<RealDisk>) -> Option<OpenJob<RealDisk>> {

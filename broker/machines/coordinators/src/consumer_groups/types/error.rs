@@ -241,12 +241,6 @@ impl GroupError {
                 "the session timeout is outside the range that the broker allows"
             }
             Self::RebalanceInProgress => "the group is rebalancing; rejoin the group",
-            // A coordinator that runs an older version sends no text.
-            Self::InvalidCommitOffsetSize(reason) | Self::GroupMaxSizeReached(reason)
-                if reason.is_empty() =>
-            {
-                "the group or its coordinator has reached a size limit: see docs/limits.md"
-            }
             Self::InvalidCommitOffsetSize(reason)
             | Self::InvalidRequest(reason)
             | Self::GroupMaxSizeReached(reason) => reason,

@@ -7,7 +7,7 @@ use raftline_coordinators::consumer_groups::types::{GroupError, GroupRequest};
 use raftline_machines::machine::Machine;
 use raftline_proto::limits::SETBACKS_MAX;
 use raftline_proto::metadata::MetadataRecord;
-use raftline_shard::limits::SETBACKS_LEVEL;
+use raftline_shard::old_formats::SETBACKS_LEVEL;
 use std::time::Duration;
 
 impl World {
@@ -142,7 +142,7 @@ fn a_leader_with_old_metadata_keeps_newer_offsets() {
 }
 
 #[test]
-fn offsets_get_their_stamps_when_the_upgrade_is_finalized() {
+fn offsets_get_their_stamps_when_old_data_is_upgraded() {
     let mut metadata = Metadata::with_topic("t", 1);
     metadata.0.feature_level = SETBACKS_LEVEL - 1;
     let mut world = world(1);

@@ -6,7 +6,6 @@ use crate::consumer_groups::world::*;
 use raftline_coordinators::consumer_groups::Groups;
 use raftline_coordinators::consumer_groups::limits::{
     EXPIRED_RECORDS_MAX, GroupsConfig, MetadataSource, OFFSET_RETENTION_LEVEL,
-    UNSUBSCRIBED_EXPIRY_LEVEL,
 };
 use raftline_coordinators::consumer_groups::types::{
     ConsumerHeartbeat, GroupRequest, JoinGroup, OffsetCommit, TopicFilter,
@@ -17,6 +16,7 @@ use raftline_proto::ids::TopicId;
 use raftline_proto::links::{CopyPhase, TopicLink};
 use raftline_proto::transactions::Outcome;
 use raftline_shard::image::{MetadataImage, TopicImage};
+use raftline_shard::limits::FEATURE_LEVEL_MIN;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -32,7 +32,7 @@ fn minutes(count: u64) -> Duration {
 /// checked every minute. Sessions outlast every test.
 fn world_with_offsets() -> (World, Arc<Mutex<MetadataImage>>) {
     let image = Arc::new(Mutex::new(MetadataImage {
-        feature_level: UNSUBSCRIBED_EXPIRY_LEVEL,
+        feature_level: FEATURE_LEVEL_MIN,
         ..MetadataImage::default()
     }));
     let shared = Arc::clone(&image);
@@ -184,20 +184,6 @@ fn the_mark_and_the_expiry_time_are_loaded_from_the_record_headers() {
         State::load(&mut loaded, &record.unwrap()).unwrap();
     }
     assert!(loaded.same_state(&world.groups));
-}
-
-#[test]
-fn retention_starts_when_the_upgrade_is_finalized() {
-    let (mut world, image) = world_with_offsets();
-    image.lock().unwrap().feature_level = UNSUBSCRIBED_EXPIRY_LEVEL - 1;
-    say(&mut world, join_beat("a"));
-
-    let written = world.log.len();
-    world.pass(minutes(180));
-    assert_eq!(world.log.len(), written, "the older level has no marks");
-
-    image.lock().unwrap().feature_level = UNSUBSCRIBED_EXPIRY_LEVEL;
-    assert_u_expires_after_an_hour(&mut world);
 }
 
 #[test]

@@ -5,25 +5,14 @@ use raftline_machines::history::LogHistory;
 use raftline_proto::ids::{PartitionIndex, TopicId};
 use raftline_proto::table::WatchPoll;
 use raftline_shard::image::MetadataImage;
-use raftline_tables::tables::limits::BULK_DELETIONS_LEVEL;
 use request_op::Request;
 
 /// With 100 kB each, these keys exceed the limits of one change and of one lease.
 const KEYS: usize = 110;
 
-fn set_level(world: &mut World, level: u32) {
-    let image = MetadataImage {
-        feature_level: level,
-        ..MetadataImage::default()
-    };
-    let history = LogHistory::new(&image, TopicId(1), PartitionIndex(0));
-    world.call(|table, now, outputs| table.history_changed(now, &history, outputs));
-}
-
 /// Returns a table with the key `a`, and with many keys after it that belong to the lease 1.
 fn filled() -> World {
     let mut world = World::new();
-    set_level(&mut world, BULK_DELETIONS_LEVEL);
     world.run([
         put("a", "1"),
         Operation::Grant(LeaseGrantRequest { id: 1, ttl: 60 }),
@@ -209,14 +198,4 @@ fn the_history_keeps_a_deletion_beyond_its_limit_only_briefly() {
 
     world.pass(10);
     assert_eq!(world.table.usage().history_bytes, 0);
-}
-
-#[test]
-fn a_bulk_deletion_needs_its_feature_level() {
-    let mut world = filled();
-    set_level(&mut world, BULK_DELETIONS_LEVEL - 1);
-    assert_eq!(
-        world.ask(Operation::DeleteRange(deletion())),
-        Err(TableError::ChangeTooLarge)
-    );
 }

@@ -152,17 +152,3 @@ fn a_renewal_cancels_the_checkpoint() {
     world.fail_over();
     assert_eq!(after(&mut world, 299), "a=");
 }
-
-#[test]
-fn a_lease_holds_only_as_many_keys_as_one_batch_can_delete() {
-    let mut world = World::new();
-    world.run([grant(1, 5)]);
-    let long = "k".repeat(1 << 20);
-    let refused =
-        (0..9).find_map(|number| world.ask(put_leased(&format!("{number}{long}"), 1)).err());
-    assert_eq!(
-        (refused, world.table.usage().keys),
-        (Some(TableError::LeaseFull), 7)
-    );
-    assert_eq!(after(&mut world, 5), "");
-}

@@ -4,7 +4,6 @@ use super::*;
 use raftline_machines::history::LogHistory;
 use raftline_proto::ids::TopicId;
 use raftline_shard::image::MetadataImage;
-use raftline_tables::redis::limits::LARGE_REMOVALS_LEVEL;
 
 /// Replaces `$` with a long key in slot 15495, and `%` with a long text.
 fn long(line: &str) -> String {
@@ -24,19 +23,9 @@ fn fill(leader: &mut Leader, command: &str, pattern: &str) {
     }
 }
 
-fn finalize(leader: &mut Leader) {
-    let image = MetadataImage {
-        feature_level: LARGE_REMOVALS_LEVEL,
-        ..MetadataImage::default()
-    };
-    let history = LogHistory::new(&image, TopicId(1), PartitionIndex(0));
-    leader.call(|region, now, outputs| region.history_changed(now, &history, outputs));
-}
-
-/// Returns a leader that allows large removals, and has a sorted set with the scores 0 to 599.
+/// Returns a leader that has a sorted set with the scores 0 to 599.
 fn with_sorted_set() -> Leader {
     let mut leader = Leader::new(0, "0");
-    finalize(&mut leader);
     fill(&mut leader, "ZADD $", "# %#");
     leader
 }
@@ -76,7 +65,7 @@ fn assert_lasts(leader: &mut Leader, query: &str, reply: &str) {
 const REMOVALS: &str = "__raftline/removal/";
 
 #[test]
-fn removals_of_any_size_work_once_all_brokers_can_read_them() {
+fn removals_of_any_size_work() {
     let deletion = format!("DEL {}", numbered("$#", 590));
     for (command, pattern, removal, query) in [
         ("RPUSH $", "x", "LTRIM $ 295 304", "LLEN $"),
@@ -89,10 +78,8 @@ fn removals_of_any_size_work_once_all_brokers_can_read_them() {
     ] {
         let mut leader = Leader::new(0, "0");
         fill(&mut leader, command, pattern);
-        assert!(leader.run(&long(removal)).contains("upgrade finalize"));
         assert_eq!(leader.run(&long(query)), "600");
 
-        finalize(&mut leader);
         assert!(!leader.run(&long(removal)).starts_with("ERR"));
         assert_lasts(&mut leader, query, "10");
     }
@@ -101,7 +88,6 @@ fn removals_of_any_size_work_once_all_brokers_can_read_them() {
 #[test]
 fn a_consumer_with_many_pending_entries_can_be_deleted() {
     let mut leader = Leader::new(0, "0");
-    finalize(&mut leader);
     leader.run("XGROUP CREATE s g 0 MKSTREAM");
     for _ in 0..600 {
         leader.run("XADD s * f v");
@@ -210,7 +196,6 @@ fn the_writes_of_a_transaction_with_a_large_removal_are_still_limited() {
 #[test]
 fn consumers_get_an_ordinary_tombstone_for_each_removed_key_and_element() {
     let mut leader = Leader::new(0, "0");
-    finalize(&mut leader);
     fill(&mut leader, "ZADD set", "# $#");
     leader.ask(Operation::Commands(Commands {
         database: 3,
@@ -244,7 +229,6 @@ fn a_removal_counts_against_the_memory_limit_until_it_is_swept() {
     leader.region = Region::new(leader.partition, Arc::clone(&budget));
     leader.region.configure(&leader.configs);
     leader.lead();
-    finalize(&mut leader);
     fill(&mut leader, "ZADD $", "# %#");
 
     let used_bytes = |leader: &mut Leader| {

@@ -16,7 +16,7 @@ use raftline_shard::controller::apply::apply;
 use raftline_shard::controller::plan::plan;
 use raftline_shard::controller::situation::{Quorum, Situation};
 use raftline_shard::image::MetadataImage;
-use raftline_shard::limits::BALANCER_LEVEL;
+use raftline_shard::limits::FEATURE_LEVEL_MIN;
 use raftline_shard::types::{BalancerCommand, ControllerCommand};
 
 const TICK_SECONDS: u32 = 5;
@@ -51,7 +51,7 @@ impl Cluster {
         let first = MetadataRecord::Cluster {
             id: ClusterId(1),
             name: "test".into(),
-            feature_level: BALANCER_LEVEL,
+            feature_level: FEATURE_LEVEL_MIN,
         };
         apply(&mut cluster.image, &first).unwrap();
 
