@@ -3,7 +3,7 @@
 use super::{TopicRestores, unavailable, unreadable};
 use crate::OperationError;
 use bytes::Bytes;
-use raftline_coordinators::consumer_groups::codec::earlier;
+use raftline_coordinators::consumer_groups::codec::old_formats;
 use raftline_coordinators::consumer_groups::record::{GroupRecord, OffsetValue};
 use raftline_coordinators::consumer_groups::types::{
     CommitOffset, GroupError, GroupRequest, GroupResponse, OffsetCopy, OffsetFetch, TopicPartition,
@@ -163,8 +163,8 @@ impl TopicRestores {
 }
 
 fn decode(key: &[u8], value: Option<&[u8]>) -> Result<Vec<GroupRecord>, OperationError> {
-    if earlier::is_earlier(key) {
-        earlier::decode(key, value).map_err(unreadable)
+    if old_formats::is_old(key) {
+        old_formats::decode(key, value).map_err(unreadable)
     } else {
         Ok(vec![GroupRecord::decode(key, value).map_err(unreadable)?])
     }

@@ -155,7 +155,7 @@ impl Groups {
         value: Option<&[u8]>,
         headers: Headers<'_>,
     ) -> Result<(), LoadError> {
-        if !codec::earlier::is_earlier(key) {
+        if !codec::old_formats::is_old(key) {
             match codec::decode_offset_commit(key, value)? {
                 Some((group, topic, partition, value)) => {
                     let value = codec::with_headers(value, headers);
@@ -166,7 +166,7 @@ impl Groups {
             return Ok(());
         }
 
-        for record in codec::earlier::decode(key, value)? {
+        for record in codec::old_formats::decode(key, value)? {
             self.store.apply(&record);
         }
 
@@ -258,7 +258,9 @@ impl Machine for Groups {
         if keys.is_empty() {
             return Vec::new();
         }
-        codec::earlier::rewrite_batches(self.store.records(), &keys, &|topic| self.topic_id(topic))
+        codec::old_formats::rewrite_batches(self.store.records(), &keys, &|topic| {
+            self.topic_id(topic)
+        })
     }
 
     fn encode(&self, record: &GroupRecord) -> EncodedRecord {

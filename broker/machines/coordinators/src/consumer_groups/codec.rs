@@ -31,9 +31,9 @@
 //! Since feature level 17, type 1 may also have the header `unsubscribed`: [`OffsetValue::unsubscribed_since`] as an
 //! `i64`. Since level 18, it may have the header `expires`: [`OffsetValue::expires_at`] as an `i64`.
 //!
-//! The legacy format of older Raftline versions is also readable; see [`earlier`].
+//! The legacy format of older Raftline versions is also readable; see [`old_formats`].
 
-pub mod earlier;
+pub mod old_formats;
 mod read;
 mod write;
 

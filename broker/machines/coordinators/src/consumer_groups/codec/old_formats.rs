@@ -42,7 +42,7 @@ use raftline_proto::cursor::{Reader, Writer};
 
 /// Returns whether `key` is in the legacy format.
 #[must_use]
-pub fn is_earlier(key: &[u8]) -> bool {
+pub fn is_old(key: &[u8]) -> bool {
     key.first().is_some_and(|kind| *kind != 0)
         && !key.starts_with(&super::kind::PENDING_OFFSET.to_be_bytes())
 }

@@ -52,7 +52,7 @@ fn legacy_records_round_trip() {
     for seed in 0..3_000 {
         let record = earlier_record(&mut Random::new(seed));
         let (key, value) = encode(&record);
-        assert!(is_earlier(&key), "seed {seed}");
+        assert!(is_old(&key), "seed {seed}");
         assert_eq!(
             decode(&key, value.as_deref()),
             Ok(meant(record)),
@@ -65,7 +65,7 @@ fn legacy_records_round_trip() {
 fn kafka_keys_are_not_mistaken_for_legacy_keys() {
     for seed in 0..500 {
         let (key, _) = record(&mut Random::new(seed)).encode(&|_| None);
-        assert!(!is_earlier(&key), "seed {seed}");
+        assert!(!is_old(&key), "seed {seed}");
     }
 
     let group = "g".into();
@@ -77,7 +77,7 @@ fn kafka_keys_are_not_mistaken_for_legacy_keys() {
         partition: 0,
         producer,
     };
-    assert!(!is_earlier(
+    assert!(!is_old(
         &GroupRecord::PendingOffset { key, value: None }
             .encode(&|_| None)
             .0
@@ -144,7 +144,7 @@ fn replay(log: &[KeyValue]) -> Store {
     let mut store = Store::default();
     for (key, value) in log {
         let value = value.as_deref();
-        let records = if is_earlier(key) {
+        let records = if is_old(key) {
             decode(key, value).expect("a record")
         } else {
             vec![GroupRecord::decode(key, value).expect("a record")]
@@ -191,7 +191,7 @@ fn rewritten_records_keep_the_state_and_stay_deleted() {
 
         log.extend(batches.into_iter().flatten());
         assert!(
-            compacted(&log).iter().all(|(key, _)| !is_earlier(key)),
+            compacted(&log).iter().all(|(key, _)| !is_old(key)),
             "seed {seed}"
         );
 
