@@ -1,7 +1,7 @@
 //! Reads keys, certificates, passwords and configuration from files. Errors never quote a file's contents.
 
 use crate::Secret;
-use crate::text::{self, TextError};
+use crate::text;
 use crate::trust::version_1_public_key;
 use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -160,17 +160,14 @@ pub fn key_pair(
 fn pem_sections<T: PemObject>(path: &Path, bytes: &[u8]) -> Result<Vec<T>, FileError> {
     const BEGIN: &str = "-----BEGIN ";
 
-    let text = match text::decode(bytes) {
-        Ok(text) => text,
-        // Comments between the sections may be in any encoding.
-        Err(TextError::NotUtf8 { .. }) => String::from_utf8_lossy(bytes).into_owned(),
-        Err(error) => return Err(FileError::new(path, error)),
-    };
-    if !text.contains(BEGIN) && matches!(bytes, [0x30, 0x81..=0x84, ..]) {
+    if matches!(bytes, [0x30, 0x81..=0x84, ..]) {
         let reason = "expected PEM, but this is DER or PKCS #12: convert it with `openssl x509 -inform der`, \
                       `openssl pkey -inform der` or `openssl pkcs12 -nodes`";
         return Err(FileError::new(path, reason));
     }
+
+    let text = text::decode(bytes)
+        .map_err(|error| FileError::new(path, format!("expected PEM, but {error}")))?;
 
     let starts: Vec<usize> = text.match_indices(BEGIN).map(|(start, _)| start).collect();
     let mut found = Vec::new();
@@ -356,7 +353,7 @@ mod tests {
             format!("# {}\n{both}", FIRST.replace('\n', "\n# ")).into_bytes(),
             both.replace('\n', "\r\n").into_bytes(),
             both.replace('\n', " \n    ").into_bytes(),
-            [b"friendlyName: K\xf6ln\n", both.as_bytes()].concat(),
+            format!("friendlyName: Köln\n{both}").into_bytes(),
             format!("\u{feff}{both}")
                 .encode_utf16()
                 .flat_map(u16::to_le_bytes)
@@ -388,6 +385,10 @@ mod tests {
                 "line 4 is not valid base64",
             ),
             (b"\x30\x82\x01\x00\xff".to_vec(), "this is DER"),
+            (
+                [b"friendlyName: K\xf6ln\n", FIRST.as_bytes()].concat(),
+                "line 1 is not valid UTF-8",
+            ),
         ] {
             let reason = read_certificates(saved(bytes).path()).unwrap_err().reason;
             assert!(reason.contains(expected), "{reason}");

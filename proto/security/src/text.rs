@@ -1,80 +1,58 @@
-//! Decodes text as editors, spreadsheets and shells save it. Every text file that the broker or the CLI reads passes through here.
+//! Decodes text as editors, spreadsheets and shells save it. Every text file that the client, the broker or the CLI reads
+//! passes through here.
 //!
-//! A byte order mark is dropped, and UTF-16 that starts with one is converted. Any other encoding is rejected with its line. CRLF
-//! is kept, because every parser accepts it and schemas are stored as written.
+//! Only a byte order mark or the caller selects an encoding other than UTF-8. CRLF is kept, because every parser accepts
+//! it and schemas are stored as written.
 
-/// UTF-8's byte order mark, which Excel and Windows PowerShell write.
-pub const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
+use encoding_rs::{DecoderResult, Encoding, UTF_8};
 
 /// The reason why bytes cannot be decoded as text. The message never quotes them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TextError {
-    #[error("line {line} is not valid UTF-8: save it as UTF-8")]
-    NotUtf8 { line: usize },
-    #[error("the text is encoded as {0}: save it as UTF-8")]
-    Encoding(WideEncoding),
-}
-
-/// An encoding that takes several bytes for an ASCII character.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum WideEncoding {
-    Utf16Le,
-    Utf16Be,
-    Utf32,
-}
-
-impl WideEncoding {
-    /// Recognises the encoding from the first bytes of a text: by its byte order mark, or by the NUL bytes in ASCII characters.
-    #[must_use]
-    pub fn detect(start: &[u8]) -> Option<Self> {
-        let is_ascii_text = |byte: u8| byte.is_ascii_graphic() || byte.is_ascii_whitespace();
-        let starts_with_ascii = |low: usize| {
-            start.len() >= 6
-                && start[..6]
-                    .chunks(2)
-                    .all(|unit| is_ascii_text(unit[low]) && unit[1 - low] == 0)
-        };
-
-        match start {
-            [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => Some(Self::Utf32),
-            [0xff, 0xfe, ..] => Some(Self::Utf16Le),
-            [0xfe, 0xff, ..] => Some(Self::Utf16Be),
-            _ if starts_with_ascii(0) => Some(Self::Utf16Le),
-            _ if starts_with_ascii(1) => Some(Self::Utf16Be),
-            _ => None,
-        }
-    }
-}
-
-impl std::fmt::Display for WideEncoding {
-    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        formatter.write_str(match self {
-            Self::Utf16Le => "UTF-16LE",
-            Self::Utf16Be => "UTF-16BE",
-            Self::Utf32 => "UTF-32",
-        })
-    }
+    #[error("line {line} is not valid {encoding}: save it as UTF-8")]
+    Invalid { line: usize, encoding: &'static str },
+    #[error(
+        "line {line} contains a NUL character, as in UTF-16 without a byte order mark, UTF-32 or binary data: save it as UTF-8"
+    )]
+    Nul { line: usize },
 }
 
 /// Returns the text of a whole file. If a bare CR is its only line ending, each becomes LF.
 ///
 /// # Errors
-/// The bytes are neither UTF-8 nor UTF-16 with a byte order mark.
+/// The bytes are neither UTF-8 nor UTF-16 with a byte order mark, or the text contains NUL.
 pub fn decode(bytes: &[u8]) -> Result<String, TextError> {
-    let text = match (WideEncoding::detect(bytes), bytes) {
-        (Some(encoding @ WideEncoding::Utf16Le), [0xff, 0xfe, rest @ ..]) => {
-            utf16(rest, u16::from_le_bytes).ok_or(TextError::Encoding(encoding))?
-        }
-        (Some(encoding @ WideEncoding::Utf16Be), [0xfe, 0xff, rest @ ..]) => {
-            utf16(rest, u16::from_be_bytes).ok_or(TextError::Encoding(encoding))?
-        }
-        (Some(encoding), _) => return Err(TextError::Encoding(encoding)),
-        (None, _) => str::from_utf8(bytes)
-            .map_err(|error| TextError::NotUtf8 {
-                line: line_at(bytes, error.valid_up_to()),
-            })?
-            .to_owned(),
-    };
+    decode_as(bytes, UTF_8)
+}
+
+/// Works like [`decode`], but reads a file without a byte order mark as `encoding`.
+///
+/// # Errors
+/// The bytes are not valid in their encoding, or the text contains NUL.
+pub fn decode_as(bytes: &[u8], encoding: &'static Encoding) -> Result<String, TextError> {
+    let mut decoder = encoding.new_decoder();
+    let capacity = decoder
+        .max_utf8_buffer_length_without_replacement(bytes.len())
+        .expect("the file fits in memory");
+    let mut text = String::with_capacity(capacity);
+    let (result, _) = decoder.decode_to_string_without_replacement(bytes, &mut text, true);
+
+    // ASCII text in UTF-16 or UTF-32 is also valid UTF-8. Only its NULs show that it would be misread.
+    if let Some(position) = text.find('\0') {
+        return Err(TextError::Nul {
+            line: line_count(&text[..position]),
+        });
+    }
+
+    // The decoder stops at the first invalid byte.
+    if result != DecoderResult::InputEmpty {
+        return Err(TextError::Invalid {
+            line: line_count(&text),
+            encoding: decoder.encoding().name(),
+        });
+    }
+
+    // A tool that keeps the mark as text saves a second one before it.
     let text = text.trim_start_matches('\u{feff}');
 
     Ok(if text.contains('\n') {
@@ -82,6 +60,13 @@ pub fn decode(bytes: &[u8]) -> Result<String, TextError> {
     } else {
         text.replace('\r', "\n")
     })
+}
+
+/// Returns true if the bytes start with a byte order mark of UTF-16. Such input cannot be split into lines before it is
+/// decoded.
+#[must_use]
+pub fn has_utf16_mark(bytes: &[u8]) -> bool {
+    Encoding::for_bom(bytes).is_some_and(|(encoding, _)| encoding != UTF_8)
 }
 
 /// Returns the line, counted from 1, that contains the byte at `position`.
@@ -135,13 +120,9 @@ pub fn pasted_character_hint(text: &str) -> String {
     hint.unwrap_or_default()
 }
 
-fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Option<String> {
-    let (units, []) = bytes.as_chunks() else {
-        return None;
-    };
-    char::decode_utf16(units.iter().copied().map(unit))
-        .collect::<Result<_, _>>()
-        .ok()
+/// Counts lines that end in LF, CRLF or CR, and the unfinished line after them.
+fn line_count(text: &str) -> usize {
+    text.replace("\r\n", "\n").split(['\r', '\n']).count()
 }
 
 #[cfg(test)]
@@ -157,6 +138,7 @@ mod tests {
         for bytes in [
             "Köln\r\n😀".into(),
             "\u{feff}Köln\r\n😀".into(),
+            "\u{feff}\u{feff}Köln\r\n😀".into(),
             wide("\u{feff}Köln\r\n😀", u16::to_le_bytes),
             wide("\u{feff}Köln\r\n😀", u16::to_be_bytes),
         ] {
@@ -167,13 +149,26 @@ mod tests {
     }
 
     #[test]
+    fn a_byte_order_mark_overrides_the_callers_encoding() {
+        for bytes in [&b"K\xf6ln"[..], "\u{feff}Köln".as_bytes()] {
+            assert_eq!(decode_as(bytes, encoding_rs::WINDOWS_1252).unwrap(), "Köln");
+        }
+    }
+
+    #[test]
     fn other_encodings_are_rejected_with_the_cause() {
         for (bytes, expected) in [
             (b"a\r\nb\nK\xf6ln\n".to_vec(), "line 3 is not valid UTF-8"),
-            (wide("node-id", u16::to_le_bytes), "UTF-16LE"),
-            (wide("node-id", u16::to_be_bytes), "UTF-16BE"),
-            (b"\xff\xfea\0b".to_vec(), "UTF-16LE"),
+            (b"a\rb\rK\xf6ln\r".to_vec(), "line 3 is not valid UTF-8"),
+            (b"\xef\xbf\xbd\n\xf6".to_vec(), "line 2 is not valid UTF-8"),
+            (b"\xef\xbb".to_vec(), "line 1 is not valid UTF-8"),
+            (wide("node-id", u16::to_le_bytes), "UTF-16 without"),
+            (wide("node-id", u16::to_be_bytes), "UTF-16 without"),
+            (wide("Köln", u16::to_le_bytes), "UTF-16 without"),
+            (b"\xff\xfea\0b".to_vec(), "line 1 is not valid UTF-16LE"),
             (b"\xff\xfe\0\0a\0\0\0".to_vec(), "UTF-32"),
+            (b"\0\0\xfe\xff\0\0\0a".to_vec(), "UTF-32"),
+            (b"a\nb\0".to_vec(), "line 2 contains a NUL"),
         ] {
             let message = decode(&bytes).unwrap_err().to_string();
             assert!(

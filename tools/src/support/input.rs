@@ -43,13 +43,12 @@ pub(crate) fn read_bytes(file: &Path) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// Reads the first line of stdin, without its line ending. Does not wait for the input to end.
+/// Reads the first line of stdin, without its line ending. Does not wait for the input to end, unless it is UTF-16.
 pub(crate) fn read_line() -> anyhow::Result<String> {
     let mut stdin = io::stdin().lock();
     let mut bytes = Vec::new();
     io::BufRead::read_until(&mut stdin, b'\n', &mut bytes)?;
-    if bytes.starts_with(b"\xff\xfe") {
-        // In UTF-16LE, the line feed has a second byte.
+    if text::has_utf16_mark(&bytes) {
         stdin.read_to_end(&mut bytes)?;
     }
     let text = text::decode(&bytes).context("cannot read stdin")?;

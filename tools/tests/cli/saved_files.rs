@@ -140,6 +140,10 @@ fn lines_lose_their_byte_order_mark_and_other_surprises_are_reported() {
     assert_eq!(stored("bom").matches('=').count(), 2, "nothing was added");
     produce("latin1", b"a:b\nK\xf6ln:c\n\xff:\n").reports(0, "Latin-1 line");
 
+    produce("unmarked", &utf16("a:b")[2..]).says(0, &["line 1", "UTF-16", "--binary"]);
+    assert_eq!(stored("unmarked"), "a\0=\0b\0(3)");
+    produce("framed", b"\xff\xfe\0\x01:\0\x02\n").says(0, &["is sent unchanged"]);
+
     produce("binary -Z --binary", "\u{feff}ann:\r\n".as_bytes()).ok();
     assert_eq!(stored("binary"), "\u{feff}ann=\r(1)");
 }
@@ -159,6 +163,14 @@ fn json_lines_are_read_as_other_tools_write_them() {
     .ok();
     assert_eq!(
         run(&broker, "consume t --until-end -f %k:%s:%h;").ok(),
+        "k:v:a=b;k:v:a=b;"
+    );
+
+    let wide = utf16(&format!("{line}\r\n{line}\r\n"));
+    produce("w --json", &wide).ok();
+    produce("w --json", &wide[2..]).says(1, &["line 1", "UTF-16 without a byte order mark"]);
+    assert_eq!(
+        run(&broker, "consume w --until-end -f %k:%s:%h;").ok(),
         "k:v:a=b;k:v:a=b;"
     );
 

@@ -47,7 +47,7 @@ pub(super) struct CsvArgs {
     /// With --csv: the character before a number's fraction [default: detected in each column].
     #[arg(long, value_enum, value_name = "MARK", requires = "csv")]
     decimal_mark: Option<DecimalMark>,
-    /// With --csv: the encoding, such as windows-1252 or shift_jis [default: UTF-8 or UTF-16].
+    /// With --csv: the encoding, such as windows-1252 or shift_jis [default: UTF-8, or UTF-16 with a byte order mark].
     #[arg(long, value_name = "NAME", requires = "csv", value_parser = parse_encoding)]
     encoding: Option<&'static Encoding>,
     /// With --csv: the format of the cells of date fields, such as %d.%m.%Y [default: %Y-%m-%d].

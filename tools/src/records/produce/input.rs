@@ -1,7 +1,7 @@
 //! The input of `raftline produce`: files, stdin or a template, read on a background thread.
 
 use super::template::{self, Template};
-use super::text_lines::{LineContent, TextLines};
+use super::text_lines::{JsonInput, LineContent, TextLines};
 use crate::support::format::parse_delimiter;
 use crate::support::input::{self, STDIN};
 use crate::support::lines::Lines;
@@ -93,12 +93,15 @@ impl InputArgs {
         }
 
         for file in self.files.iter().filter(|_| self.template.is_none()) {
-            let source: Box<dyn Read + Send> = match file.as_os_str() == STDIN {
+            let mut source: Box<dyn Read + Send> = match file.as_os_str() == STDIN {
                 true => Box::new(io::stdin()),
                 false => Box::new(
                     File::open(file).with_context(|| format!("cannot read {}", file.display()))?,
                 ),
             };
+            if content == LineContent::Json {
+                source = Box::new(JsonInput::new(source));
+            }
             let lines = Lines::ending_in(self.delimiter.clone(), source);
 
             sources.push(match self.binary {

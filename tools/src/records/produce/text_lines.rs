@@ -1,14 +1,14 @@
 //! Checks each input line of `raftline produce` for a byte order mark, CRLF, or an encoding other than UTF-8.
 //!
 //! A byte order mark is removed. The other two only cause a warning, once per file, because a record may hold any
-//! bytes.
+//! bytes. For the same reason, only JSON is converted from UTF-16.
 
 use super::kcat::KcatRecord;
 use crate::support::lines::Lines;
 use crate::support::output::note;
 use bytes::Bytes;
-use raftline_security::text::{BYTE_ORDER_MARK, TextError, WideEncoding};
-use std::io::{self, Read};
+use raftline_security::text;
+use std::io::{self, Cursor, Read};
 
 /// How the command uses an input line.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -41,17 +41,9 @@ impl<R: Read> TextLines<R> {
     }
 
     fn check(&mut self, mut line: Bytes) -> io::Result<Bytes> {
-        let invalid = |message: String| io::Error::new(io::ErrorKind::InvalidData, message);
         let is_json = self.content == LineContent::Json;
-        if self.number == 1
-            && let Some(encoding) = wide_encoding(&line)
-        {
-            let hint = if is_json {
-                ""
-            } else {
-                ", or add --binary to send its bytes unchanged"
-            };
-            return Err(invalid(format!("{}{hint}", TextError::Encoding(encoding))));
+        if self.number == 1 && line.contains(&0) {
+            self.check_line_with_nul(&line)?;
         }
 
         // `cat` leaves the mark of a second file in the middle. In JSON it cannot be data.
@@ -66,7 +58,7 @@ impl<R: Read> TextLines<R> {
 
             if is_json {
                 return Err(invalid(
-                    "the line is not valid UTF-8: save the input as UTF-8".to_owned(),
+                    "the line is not valid UTF-8: save the input as UTF-8",
                 ));
             }
 
@@ -92,6 +84,26 @@ impl<R: Read> TextLines<R> {
         Ok(line)
     }
 
+    /// Reports UTF-16 in the first line. A binary record may contain NUL too, and so may the key before a JSON value.
+    fn check_line_with_nul(&mut self, line: &[u8]) -> io::Result<()> {
+        match self.content {
+            LineContent::Json if line.ends_with(b"\0") => Err(invalid(
+                "the line ends in NUL, as in UTF-16 without a byte order mark: save the input as UTF-8",
+            )),
+            LineContent::Json => Ok(()),
+            LineContent::Record if is_utf16_text(line) => Err(invalid(
+                "the input has the byte order mark of UTF-16: save it as UTF-8, or add --binary to send its bytes unchanged",
+            )),
+            LineContent::Record => {
+                self.has_warned_of_encoding = true;
+                self.warn(
+                    "contains NUL, as in UTF-16 or binary data, and is sent unchanged: save text as UTF-8, or add --binary",
+                );
+                Ok(())
+            }
+        }
+    }
+
     fn warn(&self, problem: &str) {
         note(&format!(
             "warning: line {} of {} {problem}",
@@ -109,11 +121,52 @@ impl<R: Read> Iterator for TextLines<R> {
     }
 }
 
-/// Detects whether a line is in a wide encoding such as UTF-16. A byte order mark alone is not enough, because binary
-/// records may start with the same bytes. The rest of the line must also look like mostly ASCII text in that encoding.
-fn wide_encoding(line: &[u8]) -> Option<WideEncoding> {
+/// JSON input as UTF-8. Input with a byte order mark of UTF-16 is read to its end and converted, and any other input
+/// passes unchanged.
+pub(super) struct JsonInput {
+    source: Box<dyn Read + Send>,
+    is_at_start: bool,
+}
+
+impl JsonInput {
+    pub(super) fn new(source: Box<dyn Read + Send>) -> Self {
+        Self {
+            source,
+            is_at_start: true,
+        }
+    }
+}
+
+impl Read for JsonInput {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let count = self.source.read(buffer)?;
+        let is_utf16 = self.is_at_start && text::has_utf16_mark(&buffer[..count]);
+        self.is_at_start = false;
+        if !is_utf16 {
+            return Ok(count);
+        }
+
+        let mut bytes = buffer[..count].to_vec();
+        self.source.read_to_end(&mut bytes)?;
+        let decoded = text::decode(&bytes).map_err(|error| invalid(&error.to_string()))?;
+
+        self.source = Box::new(Cursor::new(decoded));
+        self.source.read(buffer)
+    }
+}
+
+/// Returns true for a byte order mark of UTF-16 before mostly ASCII text. The mark alone is not enough to reject the
+/// input, because a binary record may start with the same bytes.
+fn is_utf16_text(line: &[u8]) -> bool {
     let is_text = |byte: &u8| *byte == 0 || !byte.is_ascii_control() || byte.is_ascii_whitespace();
     let is_mostly_ascii =
         line.len() >= 6 && line.iter().filter(|byte| **byte == 0).count() >= line.len() / 3;
-    WideEncoding::detect(line).filter(|_| is_mostly_ascii && line.iter().all(is_text))
+    text::has_utf16_mark(line) && is_mostly_ascii && line.iter().all(is_text)
 }
+
+fn invalid(message: &str) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, message)
+}
+
+/// UTF-8's byte order mark, which Excel and Windows PowerShell write.
+const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";

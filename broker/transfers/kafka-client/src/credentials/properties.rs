@@ -1,7 +1,7 @@
 //! The syntax of Java's properties files.
 
 use raftline_proto::ordering::CollectOrdered;
-use raftline_security::text::{self, TextError};
+use raftline_security::text;
 use std::collections::BTreeMap;
 
 /// The keys and values of a file. The last value of a repeated key wins.
@@ -9,7 +9,9 @@ pub(super) struct Properties(BTreeMap<String, String>);
 
 impl Properties {
     pub(super) fn parse(bytes: &[u8]) -> Result<Self, String> {
-        let text = decode(bytes)?.replace("\r\n", "\n");
+        let text = text::decode(bytes)
+            .map_err(|error| error.to_string())?
+            .replace("\r\n", "\n");
         let mut lines = text.split(['\n', '\r']).map(str::trim_start).zip(1..);
         let mut values = BTreeMap::new();
 
@@ -72,14 +74,6 @@ impl Properties {
 
     pub(super) fn has_prefix(&self, prefix: &str) -> bool {
         self.0.keys().any(|key| key.starts_with(prefix))
-    }
-}
-
-/// Decodes Unicode, or else ISO 8859-1, which is Java's encoding for properties.
-pub(super) fn decode(bytes: &[u8]) -> Result<String, String> {
-    match text::decode(bytes) {
-        Err(TextError::NotUtf8 { .. }) => Ok(bytes.iter().copied().map(char::from).collect()),
-        decoded => decoded.map_err(|error| error.to_string()),
     }
 }
 

@@ -1,7 +1,7 @@
 //! Builds a TLS configuration from the `ssl.*` properties.
 
 use super::directory::SecretsDirectory;
-use super::properties::{self, Properties};
+use super::properties::Properties;
 use raftline_security::rustls::client::danger::{
     HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier,
 };
@@ -10,7 +10,7 @@ use raftline_security::rustls::pki_types::{CertificateDer, ServerName, UnixTime}
 use raftline_security::rustls::sign::{CertifiedKey, SingleCertAndKey};
 use raftline_security::rustls::{ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
 use raftline_security::trust::TrustStore;
-use raftline_security::{files, tls};
+use raftline_security::{files, text, tls};
 use std::path::Path;
 use std::sync::{Arc, LazyLock};
 
@@ -145,11 +145,11 @@ impl Pem {
             let is_java_store = ["jks", "p12", "pfx"]
                 .iter()
                 .any(|known| extension.eq_ignore_ascii_case(known));
-            return match directory
-                .read(value)
-                .and_then(|bytes| properties::decode(&bytes))
-            {
-                Ok(text) if text.contains(BEGIN) => Ok(Some(Self { property, text })),
+            return match directory.read(value).map(|bytes| text::decode(&bytes)) {
+                Ok(Ok(text)) if text.contains(BEGIN) => Ok(Some(Self { property, text })),
+                Ok(Err(cause)) if !is_java_store => {
+                    Err(format!("{property}: {cause}. The setting {CONVERSION}"))
+                }
                 Err(cause) if !is_java_store => Err(format!("{property}: {cause}")),
                 _ => Err(format!("{property} {CONVERSION}")),
             };

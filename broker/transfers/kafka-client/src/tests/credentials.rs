@@ -48,16 +48,8 @@ fn a_file_means_the_same_however_it_is_typed_or_saved() {
         "security.protocol=sasl_plaintext\nsasl.mechanisms=PLAIN\nsasl.username=ann\nsasl.password=hunter; #é".to_owned(),
     ];
     let utf16 = texts[1].encode_utf16().flat_map(u16::to_le_bytes).collect();
-    let latin1 = PLAIN
-        .chars()
-        .map(|character| u8::try_from(character).unwrap())
-        .collect();
 
-    for bytes in texts
-        .map(String::into_bytes)
-        .into_iter()
-        .chain([utf16, latin1])
-    {
+    for bytes in texts.map(String::into_bytes).into_iter().chain([utf16]) {
         let login = load(&bytes).unwrap().login.unwrap();
         let account = login.account().unwrap();
         assert_eq!(
@@ -67,6 +59,37 @@ fn a_file_means_the_same_however_it_is_typed_or_saved() {
             bytes.escape_ascii()
         );
     }
+}
+
+#[test]
+fn a_file_in_another_encoding_is_rejected_with_its_line() {
+    let latin1: Vec<u8> = PLAIN
+        .chars()
+        .map(|character| u8::try_from(character).unwrap())
+        .collect();
+    let unmarked_utf16: Vec<u8> = PLAIN.encode_utf16().flat_map(u16::to_le_bytes).collect();
+
+    for (bytes, cause) in [
+        (latin1, "line 5 is not valid UTF-8"),
+        (unmarked_utf16, "line 1 contains a NUL"),
+    ] {
+        let message = load(bytes).unwrap_err().to_string();
+        assert!(
+            message.contains(cause) && !message.contains("hunter"),
+            "{message}"
+        );
+    }
+}
+
+#[test]
+fn a_java_store_gets_advice_whatever_its_name() {
+    let directory = tempfile::tempdir().unwrap();
+    let settings = "security.protocol=SSL\nssl.truststore.location=cacerts";
+    fs::write(directory.path().join("client"), settings).unwrap();
+    fs::write(directory.path().join("cacerts"), b"\xfe\xed\xfe\xed").unwrap();
+
+    let error = Credentials::load(Some(directory.path()), "client").unwrap_err();
+    assert!(error.to_string().contains("keytool"), "{error}");
 }
 
 #[test]

@@ -3,11 +3,10 @@
 use super::CsvArgs;
 use super::names::NameIndex;
 use crate::support::output::note;
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{Context as _, anyhow, bail, ensure};
 use csv::{ReaderBuilder, StringRecord};
-use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE};
-use raftline_security::text::{TextError, WideEncoding};
-use std::borrow::Cow;
+use encoding_rs::{Encoding, UTF_8};
+use raftline_security::text::{TextError, decode_as};
 use std::collections::BTreeSet;
 
 pub(super) struct Sheet {
@@ -43,7 +42,6 @@ impl Sheet {
         let text = decode(bytes, args.encoding)?
             .replace("\r\n", "\n")
             .replace('\r', "\n");
-        let text = text.trim_start_matches('\u{feff}');
 
         let first_line = text.lines().next().unwrap_or_default().trim_matches('"');
         let declared = match first_line.as_bytes() {
@@ -222,30 +220,19 @@ fn repeated_name(names: &[String]) -> Option<&String> {
         .find(|name| !name.is_empty() && !seen.insert(name.as_str()))
 }
 
-fn decode<'a>(bytes: &'a [u8], chosen: Option<&'static Encoding>) -> anyhow::Result<Cow<'a, str>> {
+fn decode(bytes: &[u8], chosen: Option<&'static Encoding>) -> anyhow::Result<String> {
     ensure!(
         !bytes.starts_with(b"PK\x03\x04") && !bytes.starts_with(b"\xd0\xcf\x11\xe0"),
         "the input is a workbook or an archive: save the sheet as CSV"
     );
 
-    let encoding = match (chosen, WideEncoding::detect(bytes)) {
-        (_, Some(wide @ WideEncoding::Utf32)) => return Err(TextError::Encoding(wide).into()),
-        (Some(encoding), _) => encoding,
-        (None, Some(WideEncoding::Utf16Le)) => UTF_16LE,
-        (None, Some(WideEncoding::Utf16Be)) => UTF_16BE,
-        (None, None) => UTF_8,
-    };
-
-    let (text, used, has_errors) = encoding.decode(bytes);
-    if has_errors {
-        let before = text.split('\u{fffd}').next().unwrap_or_default();
-        let line = before.replace("\r\n", "\n").split(['\r', '\n']).count();
-        bail!(
-            "line {line} is not valid {}: save the file as UTF-8, or set --encoding, such as windows-1252",
-            used.name()
-        );
-    }
-    Ok(text)
+    decode_as(bytes, chosen.unwrap_or(UTF_8)).map_err(|error| {
+        let example = match error {
+            TextError::Invalid { .. } => "windows-1252",
+            TextError::Nul { .. } => "utf-16le",
+        };
+        anyhow!("{error}, or set --encoding, such as {example}")
+    })
 }
 
 /// Returns the most frequent separator outside quotes, in the first line that has any. A tie goes to the one that is

@@ -105,6 +105,38 @@ fn flags_settle_what_cannot_be_detected() {
     );
 }
 
+#[test]
+fn another_encoding_needs_the_flag_that_the_error_names() {
+    let unmarked_utf16 = "a\nKöln".encode_utf16().flat_map(u16::to_le_bytes);
+
+    for (file, cause, name) in [
+        (
+            b"a\nK\xf6ln".to_vec(),
+            "line 2 is not valid UTF-8",
+            "windows-1252",
+        ),
+        (
+            unmarked_utf16.collect(),
+            "line 1 contains a NUL",
+            "utf-16le",
+        ),
+    ] {
+        let error = CsvArgs::default().convert(&file, None).unwrap_err();
+        let message = error.to_string();
+        let advice = format!("set --encoding, such as {name}");
+        assert!(
+            message.starts_with(cause) && message.ends_with(&advice),
+            "{message}"
+        );
+
+        let args = CsvArgs {
+            encoding: Some(super::parse_encoding(name).unwrap()),
+            ..CsvArgs::default()
+        };
+        assert_eq!(values(&args, &file), [r#"{"a":"Köln"}"#]);
+    }
+}
+
 /// Comparing each column with the earlier ones would take minutes.
 #[test]
 fn a_file_may_have_very_many_columns() {
