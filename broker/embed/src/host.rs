@@ -9,12 +9,12 @@ mod verification;
 pub(crate) use persistence::Persistence;
 
 use crate::directories::{Directories, StateDirectory};
-use crate::limits::FAULT_CHARS_MAX;
 use crate::{Codec, EntryInfo, ReplicaInfo, StateMachine};
 use abort::watched;
 use bytes::Bytes;
 use chunks::{ChunkSource, SnapshotTask};
 use raftline_applications::application::{Application, Chunk, Fault, Position};
+use raftline_common::untrusted::excerpt;
 use raftline_proto::ids::GroupId;
 use restore::Restore;
 use std::io;
@@ -311,15 +311,15 @@ impl<M: StateMachine> Drop for Host<M> {
     }
 }
 
-/// Runs the user's code.
+/// Runs the user's code. The text of a fault is escaped, because it may quote a command.
 pub(crate) fn guarded<T>(code: impl FnOnce() -> io::Result<T>) -> Result<T, Fault> {
     match catch_unwind(AssertUnwindSafe(code)) {
-        Ok(result) => result.map_err(|error| Fault::Error(printable(&error.to_string()))),
+        Ok(result) => result.map_err(|error| Fault::Error(excerpt(&error.to_string()))),
         Err(panic) => {
             let formatted = panic.downcast_ref::<String>().map(String::as_str);
             let text = formatted.or_else(|| panic.downcast_ref::<&str>().copied());
 
-            Err(Fault::Panic(printable(text.unwrap_or("no message"))))
+            Err(Fault::Panic(excerpt(text.unwrap_or("no message"))))
         }
     }
 }
@@ -330,20 +330,6 @@ fn decode<T: Codec>(bytes: &[u8]) -> io::Result<T> {
             "it cannot be decoded ({error}), so another node may run a different program"
         ))
     })
-}
-
-/// Shortens a text and escapes its control characters, because it may quote a command.
-fn printable(text: &str) -> String {
-    let mut printable = String::new();
-
-    for character in text.chars().take(FAULT_CHARS_MAX) {
-        match character {
-            '"' | '\'' => printable.push(character),
-            _ => printable.extend(character.escape_debug()),
-        }
-    }
-
-    printable
 }
 
 fn not_started() -> Fault {

@@ -25,9 +25,6 @@ pub(crate) const RETRY_PAUSE_MAX: Duration = Duration::from_millis(100);
 /// The number of chunks of a snapshot that may wait between two threads.
 pub(crate) const CHUNKS_QUEUED_MAX: usize = 4;
 
-/// The longest text of an application's error or panic that is logged and reported.
-pub(crate) const FAULT_CHARS_MAX: usize = 500;
-
 /// The range of the segment size, which follows a group's snapshot threshold.
 pub(crate) const SEGMENT_BYTES_MIN: u64 = 64 << 10;
 pub(crate) const SEGMENT_BYTES_MAX: u64 = 16 << 20;

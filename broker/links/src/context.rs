@@ -6,7 +6,8 @@ use futures_util::{StreamExt, stream};
 use parking_lot::Mutex;
 use raftline_admin::Admin;
 use raftline_admin::links::{LinkError, Links};
-use raftline_kafka_client::{ClientError, Credentials, Source, printable};
+use raftline_common::untrusted::excerpt;
+use raftline_kafka_client::{ClientError, Credentials, Source};
 use raftline_proto::ids::{GroupId, NodeId};
 use raftline_proto::links::LinkRecord;
 use raftline_proto::time::Monotonic;
@@ -135,7 +136,7 @@ impl LinkContext {
             .links
             .get(name)
             .cloned()
-            .ok_or_else(|| LinkError::NotFound(printable(name)))?;
+            .ok_or_else(|| LinkError::NotFound(excerpt(name)))?;
 
         Ok((link, image))
     }

@@ -3,7 +3,8 @@
 use crate::limits::PROBLEMS_PER_CODE_MAX;
 use raftline_admin::links::LinkError;
 pub(crate) use raftline_admin::links::report::{Problem, Severity};
-use raftline_kafka_client::{ClientError, ErrorCode, printable};
+use raftline_common::untrusted::excerpt;
+use raftline_kafka_client::{ClientError, ErrorCode};
 use raftline_proto::link_api as api;
 use raftline_proto::ordering::CollectOrdered;
 use std::collections::BTreeMap;
@@ -83,7 +84,7 @@ pub(crate) fn warning(
     problem(Severity::Warning, code, resource, message, next_step)
 }
 
-/// Builds a problem. The resource and the message may quote the source, so both are shortened and made printable.
+/// Builds a problem. The resource and the message may quote the source, so both are shortened, and hold no control characters.
 pub(crate) fn problem(
     severity: Severity,
     code: &str,
@@ -96,7 +97,7 @@ pub(crate) fn problem(
     Problem {
         severity,
         code: code.to_owned(),
-        resource: printable(resource),
+        resource: excerpt(resource),
         message: format!("{message:.600}").replace(char::is_control, " "),
         next_step: next_step.to_owned(),
     }

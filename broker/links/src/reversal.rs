@@ -8,8 +8,9 @@ use crate::limits::{CUTOVER_INTERVAL, READ_ONLY_TIMEOUT};
 use crate::problems::{Problem, Problems, error, source_error, unreachable_source};
 use crate::settings::{Selection, identify_source, to_record};
 use raftline_admin::links::LinkError;
+use raftline_common::untrusted::excerpt;
 use raftline_coordinators::consumer_groups::limits::EXPRESSION_BYTES_MAX;
-use raftline_kafka_client::{Source, printable};
+use raftline_kafka_client::Source;
 use raftline_proto::ids::{GroupId, NodeId};
 use raftline_proto::limits::TEXT_BYTES_MAX;
 use raftline_proto::link_api::{
@@ -142,7 +143,7 @@ fn local_topics(
         let invalid = |cause: &str| {
             LinkError::Invalid(format!(
                 "topic {} cannot be reversed: {cause}",
-                printable(&topic.name)
+                excerpt(&topic.name)
             ))
         };
         let local = image

@@ -5,7 +5,8 @@ use crate::limits::PATTERN_BYTES_MAX;
 use crate::pattern::Pattern;
 use crate::problems::{Problem, error, unreachable_source};
 use raftline_admin::links::LinkError;
-use raftline_kafka_client::{Metadata, Source, TopicMetadata, printable};
+use raftline_common::untrusted::excerpt;
+use raftline_kafka_client::{Metadata, Source, TopicMetadata};
 use raftline_proto::limits::LINK_LIST_ITEMS_MAX;
 use raftline_proto::link_api::LinkSpec;
 use raftline_proto::links::{LinkPhase, LinkRecord};
@@ -108,7 +109,7 @@ pub(crate) fn check_credentials(link: &LinkRecord, source: &Source) -> Result<()
             "",
             format!(
                 "the credentials file `{}` has no key that a link uses",
-                printable(name)
+                excerpt(name)
             ),
             "Set security.protocol in the file, even for PLAINTEXT, or remove the file from the link",
         ));
@@ -181,7 +182,7 @@ fn compile(texts: &[String]) -> Result<Vec<Pattern>, LinkError> {
         let pattern = Pattern::compile(text).map_err(|cause| {
             LinkError::Invalid(format!(
                 "`{}` is not a valid regular expression: {cause}. To match any text, write `.*`",
-                printable(text)
+                excerpt(text)
             ))
         })?;
 

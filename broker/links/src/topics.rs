@@ -6,7 +6,8 @@ use crate::limits::NAMES_AT_ONCE;
 use crate::problems::{Problem, Problems, error, unavailable, unreachable_source, unreadable};
 use crate::settings::Job;
 use raftline_admin::links::LinkError;
-use raftline_kafka_client::{ClientError, ConfigEntry, TopicMetadata, TopicPartition, printable};
+use raftline_common::untrusted::excerpt;
+use raftline_kafka_client::{ClientError, ConfigEntry, TopicMetadata, TopicPartition};
 use raftline_proto::access::Operation;
 use raftline_proto::ids::TopicId;
 use raftline_proto::links::{CopyPhase, LinkRecord};
@@ -178,7 +179,7 @@ pub(crate) fn named(
             return Err(LinkError::Invalid(format!(
                 "link {} has no topic `{}`",
                 link.name,
-                printable(name)
+                excerpt(name)
             )));
         };
         topics.push(Arc::clone(topic));

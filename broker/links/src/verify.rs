@@ -20,7 +20,8 @@ use cursor::{Cursor, Scope};
 use limits::{CALL_TIME, CALLS_MAX, CATCH_UP_POLL_PAUSE, CATCH_UP_WAIT, PAGES_MAX};
 use logs::Logs;
 use raftline_admin::links::LinkError;
-use raftline_kafka_client::{OffsetKind, printable};
+use raftline_common::untrusted::excerpt;
+use raftline_kafka_client::OffsetKind;
 use raftline_proto::ids::Offset;
 use raftline_proto::link_api::{VerifyLinkRequest, VerifyLinkResponse};
 use raftline_proto::links::{CopyPhase, LinkPhase, LinkRecord};
@@ -40,7 +41,7 @@ pub(crate) async fn run(
         LinkError::Invalid(format!(
             "partition {} of topic {} is not part of link `{}`",
             request.partition,
-            printable(&request.topic),
+            excerpt(&request.topic),
             link.name
         ))
     };

@@ -2,6 +2,9 @@
 
 use std::time::Duration;
 
+/// The most characters of untrusted text that an error or a log line quotes.
+pub const EXCERPT_CHARS_MAX: usize = 400;
+
 /// Roughly the longest time that entries are durable only in the shared write-ahead journal, before their own segment
 /// files are fsynced. Those files must stay open until that fsync. This time is therefore well below
 /// `IDLE_LOG_INTERVAL`, after which an idle log closes its files.

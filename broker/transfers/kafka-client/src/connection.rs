@@ -3,7 +3,7 @@
 mod login;
 
 use crate::credentials::{Credentials, Login};
-use crate::error::{ClientError, printable};
+use crate::error::ClientError;
 use crate::fetch::FetchSession;
 use crate::limits::{
     CALL_BYTES_MAX, CONNECT_TIMEOUT, FRAME_BYTES_MAX, HANDSHAKE_BYTES_MAX, REQUEST_TIMEOUT,
@@ -16,6 +16,7 @@ use crate::types::{
 };
 use crate::wire::{Budget, Header, Result};
 use bytes::Bytes;
+use raftline_common::untrusted::excerpt;
 use raftline_kafka::api::Api;
 use raftline_proto::ids::Offset;
 use raftline_proto::ordering::{CollectOrdered, Order};
@@ -239,8 +240,8 @@ impl Connection {
         match &settings.cluster_id {
             Some(expected) if *expected != metadata.cluster_id => {
                 Err(ClientError::ClusterChanged {
-                    expected: printable(expected),
-                    found: printable(&metadata.cluster_id),
+                    expected: excerpt(expected),
+                    found: excerpt(&metadata.cluster_id),
                 })
             }
             _ => Ok(()),
@@ -329,7 +330,7 @@ pub(crate) async fn within<T>(
 ) -> Result<T> {
     let outcome = tokio::time::timeout(timeout, work).await;
     outcome.map_err(|_| ClientError::Timeout {
-        address: printable(address),
+        address: excerpt(address),
     })?
 }
 

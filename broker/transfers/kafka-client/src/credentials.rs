@@ -12,9 +12,10 @@ mod tls;
 
 pub(crate) use login::{Account, Login};
 
-use crate::error::{ClientError, printable};
+use crate::error::ClientError;
 use directory::SecretsDirectory;
 use properties::Properties;
+use raftline_common::untrusted::excerpt;
 use raftline_security::Secret;
 use raftline_security::rustls::ClientConfig;
 use std::fmt;
@@ -144,7 +145,7 @@ impl fmt::Debug for Credentials {
 fn unusable(name: &str, cause: &str) -> ClientError {
     ClientError::Config(format!(
         "cannot use the credentials file `{}`: {cause}",
-        printable(name)
+        excerpt(name)
     ))
 }
 

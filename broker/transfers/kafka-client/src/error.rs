@@ -1,6 +1,6 @@
 //! The errors of the client. None holds a secret, or unescaped text from the source.
 
-use crate::limits::QUOTED_CHARS_MAX;
+use raftline_common::untrusted::excerpt;
 use raftline_http_client::Error as HttpError;
 use raftline_kafka::error::{ErrorCode, Retry};
 use raftline_kafka::wire::WireError;
@@ -76,10 +76,10 @@ impl ClientError {
 
     /// Tells a TLS failure from a network failure.
     pub(crate) fn from_io(address: &str, error: &std::io::Error) -> Self {
-        let address = printable(address);
+        let address = excerpt(address);
         let cause = match error.kind() {
             std::io::ErrorKind::UnexpectedEof => "the server closed the connection".to_owned(),
-            _ => printable(&error.to_string()),
+            _ => excerpt(&error.to_string()),
         };
 
         if error.kind() == std::io::ErrorKind::InvalidData {
@@ -113,7 +113,7 @@ impl From<HttpError> for ClientError {
                 Self::from_io(&address, &cause)
             }
             HttpError::Timeout { address, .. } => Self::Timeout {
-                address: printable(&address),
+                address: excerpt(&address),
             },
             HttpError::Oversized { bytes, bytes_max } => Self::Oversized { bytes, bytes_max },
         }
@@ -156,26 +156,6 @@ impl fmt::Display for KafkaCode {
             None => write!(formatter, "Kafka error {}", self.0),
         }
     }
-}
-
-/// Truncates and escapes text from the source, so that it is safe in a log line or on a terminal.
-#[must_use]
-pub fn printable(text: &str) -> String {
-    let mut characters = text.chars();
-    let mut shown = String::new();
-
-    for character in characters.by_ref().take(QUOTED_CHARS_MAX) {
-        if character.is_ascii_graphic() {
-            shown.push(character);
-        } else {
-            shown.extend(character.escape_debug());
-        }
-    }
-
-    if characters.next().is_some() {
-        shown.push_str("...");
-    }
-    shown
 }
 
 fn suffix(message: &Option<String>) -> String {

@@ -2,12 +2,13 @@
 //!
 //! Signing contacts no server. The bucket's library cannot do it, because it presigns only S3's URLs.
 
-use crate::error::{ClientError, printable};
+use crate::error::ClientError;
 use crate::url::percent_encode;
 use crate::wire::{CLIENT_ID, Result};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use jiff::Timestamp;
+use raftline_common::untrusted::excerpt;
 use raftline_security::Secret;
 use raftline_security::aws_lc_rs::hmac;
 use raftline_security::digest::sha256;
@@ -29,7 +30,7 @@ impl AwsKey {
         let Some(region) = region_of(address).or(self.region.as_deref()) else {
             return Err(ClientError::Config(format!(
                 "the address {} names no AWS region. Set aws_region in the credentials file",
-                printable(address)
+                excerpt(address)
             )));
         };
 

@@ -20,7 +20,7 @@ mod wire;
 
 pub use connection::Connection;
 pub use credentials::Credentials;
-pub use error::{ClientError, KafkaCode, printable};
+pub use error::{ClientError, KafkaCode};
 pub use raftline_kafka::error::ErrorCode;
 pub use registry::RegistryClient;
 pub use source::Source;

@@ -88,6 +88,3 @@ pub(crate) const REGISTRY_SPACING_MIN: Duration = Duration::from_millis(20);
 
 /// The longest such time, which repeated refusals reach.
 pub(crate) const REGISTRY_SPACING_MAX: Duration = Duration::from_secs(1);
-
-/// The most characters of source text in an error.
-pub(crate) const QUOTED_CHARS_MAX: usize = 400;

@@ -5,7 +5,7 @@
 mod cache;
 
 use crate::connection::within;
-use crate::error::{ClientError, printable};
+use crate::error::ClientError;
 use crate::limits::{SESSION_MAX, TOKEN_LIFETIME_DEFAULT, TOKEN_RESPONSE_BYTES_MAX, TOKEN_TIMEOUT};
 use crate::url::percent_encode;
 use crate::wire::{CLIENT_ID, Result};
@@ -13,6 +13,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use cache::{Token, TokenCache};
 use hyper::{Request, StatusCode, Uri, header};
+use raftline_common::untrusted::excerpt;
 use raftline_http_client::{Client, Error as HttpError, Reuse};
 use raftline_security::Secret;
 use raftline_security::rustls::ClientConfig;
@@ -50,7 +51,7 @@ impl TokenClient {
         }
 
         let authority = url.authority().map_or("", |authority| authority.as_str());
-        let server = format!("the token server {}", printable(authority));
+        let server = format!("the token server {}", excerpt(authority));
 
         Self {
             url,

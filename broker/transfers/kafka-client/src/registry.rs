@@ -6,7 +6,7 @@ pub(crate) use pacer::Pacer;
 
 use crate::connection::within;
 use crate::credentials::Credentials;
-use crate::error::{ClientError, printable};
+use crate::error::ClientError;
 use crate::limits::{
     CALL_BYTES_MAX, CONNECT_TIMEOUT, REGISTRY_ATTEMPTS_MAX, REGISTRY_BYTES_MAX, REQUEST_TIMEOUT,
 };
@@ -14,6 +14,7 @@ use crate::wire::{Budget, CLIENT_ID, Result};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use hyper::{Request, StatusCode, Uri, header};
+use raftline_common::untrusted::excerpt;
 use raftline_http_client::{Client, Reuse};
 use raftline_security::Secret;
 use serde_json::Value;
@@ -109,7 +110,7 @@ impl RegistryClient {
         Err(ClientError::Http {
             status: status.as_u16(),
             code: json["error_code"].as_i64(),
-            message: message.map(printable),
+            message: message.map(excerpt),
         })
     }
 
@@ -128,9 +129,9 @@ impl RegistryClient {
             );
         }
 
-        request.body(String::new()).map_err(|_| {
-            ClientError::Malformed(format!("`{}` is not a valid path", printable(path)))
-        })
+        request
+            .body(String::new())
+            .map_err(|_| ClientError::Malformed(format!("`{}` is not a valid path", excerpt(path))))
     }
 }
 

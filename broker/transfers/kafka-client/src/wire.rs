@@ -2,10 +2,11 @@
 //!
 //! The decoders of `kafka-protocol` allocate from unchecked counts (decision 0005), so only the tests use them.
 
-use crate::error::{ClientError, KafkaCode, printable};
+use crate::error::{ClientError, KafkaCode};
 use crate::limits::ALLOCATION_BYTES;
 use crate::types::TopicPartition;
 use bytes::{BufMut, Bytes};
+use raftline_common::untrusted::excerpt;
 use raftline_kafka::api::Api;
 use raftline_kafka::wire::{Encoding, FrameWriter, Input};
 use raftline_proto::ids::Offset;
@@ -206,7 +207,7 @@ impl Decoder<'_> {
     /// Reads an error code and its message, which become the inner result.
     pub(crate) fn explained_status(&mut self) -> Result<Result<()>> {
         let code = self.code()?;
-        let message = printable(&self.optional_text()?.unwrap_or_default());
+        let message = excerpt(&self.optional_text()?.unwrap_or_default());
         self.budget.charge(message.capacity())?;
 
         let message = Some(message).filter(|message| !message.is_empty());

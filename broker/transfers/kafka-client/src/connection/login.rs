@@ -2,13 +2,14 @@
 
 use super::Connection;
 use crate::credentials::{Account, Login};
-use crate::error::{ClientError, printable};
+use crate::error::ClientError;
 use crate::limits::SESSION_MAX;
 use crate::messages::handshake::{SaslAuthenticate, SaslHandshake};
 use crate::messages::single;
 use crate::wire::{Budget, Result};
 use bytes::Bytes;
 use jiff::Timestamp;
+use raftline_common::untrusted::excerpt;
 use raftline_kafka::error::ErrorCode;
 use raftline_proto::access::ScramMechanism;
 use raftline_security::Secret;
@@ -155,7 +156,7 @@ const fn advice(login: &Login) -> &'static str {
 
 fn failure(connection: &Connection, cause: impl ToString) -> ClientError {
     ClientError::Login {
-        address: printable(&connection.address),
+        address: excerpt(&connection.address),
         cause: cause.to_string(),
     }
 }

@@ -3,9 +3,9 @@
 use super::directory::SecretsDirectory;
 use super::properties::Properties;
 use super::{aws, jaas, oauth};
-use crate::error::printable;
 use crate::iam::AwsKey;
 use crate::oauth::TokenClient;
+use raftline_common::untrusted::excerpt;
 use raftline_proto::access::ScramMechanism;
 use raftline_security::Secret;
 use std::sync::Arc;
@@ -72,7 +72,7 @@ pub(super) fn foreign_key(properties: &Properties, known: &[&[&str]]) -> Option<
         let is_known = known.iter().any(|keys| keys.contains(&key));
 
         if is_login_key && !is_known && !value.is_empty() {
-            return Some(printable(key));
+            return Some(excerpt(key));
         }
     }
 

@@ -1,9 +1,10 @@
 //! The requests that open a connection.
 
 use super::Request;
-use crate::error::{ClientError, printable};
+use crate::error::ClientError;
 use crate::wire::{Decoder, Encoder, Result};
 use bytes::Bytes;
+use raftline_common::untrusted::excerpt;
 use raftline_kafka::api::Api;
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -52,7 +53,7 @@ impl Request for SaslHandshake {
                 code,
                 message: Some(format!(
                     "the listener's SASL mechanisms are [{}]",
-                    printable(&enabled)
+                    excerpt(&enabled)
                 )),
             }),
         }
