@@ -109,13 +109,7 @@ fn attribute(attribute: &AttributeTypeAndValue) -> Option<String> {
         return Some(format!("{keyword}={}", escape(&text)));
     }
 
-    let digits: String = attribute
-        .value
-        .to_der()
-        .ok()?
-        .iter()
-        .map(|byte| format!("{byte:02x}"))
-        .collect();
+    let digits = const_hex::encode(attribute.value.to_der().ok()?);
     Some(format!("{}=#{digits}", keyword.unwrap_or(&oid)))
 }
 
@@ -227,8 +221,7 @@ mod tests {
     fn subjects_are_formatted_as_by_the_jdk() {
         for row in include_str!("../tests/jdk/subjects.jsonl").lines() {
             let (hex, expected): (String, String) = serde_json::from_str(row).unwrap();
-            let byte = |at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap();
-            let der: Vec<u8> = (0..hex.len()).step_by(2).map(byte).collect();
+            let der = const_hex::decode(&hex).unwrap();
             assert_eq!(
                 distinguished_name(&Name::from_der(&der).unwrap()).unwrap(),
                 expected,

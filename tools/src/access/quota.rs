@@ -3,6 +3,7 @@
 use crate::support::failure::{Code, failure, require};
 use crate::support::global_options::GlobalOptions;
 use crate::support::output::{json_object, table};
+use crate::support::units;
 use clap::{Args, Subcommand};
 use raftline_client::descriptions::Quota;
 use raftline_proto::access::{QuotaEntity, QuotaKind, QuotaRate};
@@ -161,6 +162,6 @@ fn rate(text: &str) -> Result<(QuotaKind, QuotaRate), String> {
     let rate = rate
         .parse()
         .ok()
-        .or_else(|| Some(rate.parse::<bytesize::ByteSize>().ok()?.as_u64() as f64));
+        .or_else(|| Some(units::bytes::<u64>(rate).ok()? as f64));
     Ok((key.parse()?, QuotaRate::new(rate.ok_or(EXPECTED)?)?))
 }

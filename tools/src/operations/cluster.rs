@@ -18,7 +18,7 @@ use crate::support::global_options::GlobalOptions;
 use crate::support::health::Health;
 use crate::support::output::{self, OutputFormat, print, print_json, table};
 use crate::support::snapshot::{ClusterSnapshot, take_snapshot};
-use crate::support::{time, timeouts};
+use crate::support::{time, timeouts, units};
 use clap::Subcommand;
 use raftline_admin::findings::messages;
 use raftline_client::Removal;
@@ -317,7 +317,7 @@ fn nodes_text(sight: &ClusterSnapshot) -> String {
             row.extend(match &sight.nodes[&broker.node] {
                 Ok(status) => [
                     "up".into(),
-                    uptime(status.uptime_ms),
+                    units::format_millis(status.uptime_ms / 1000 * 1000),
                     leader_count(status).to_string(),
                     replica_count(status).to_string(),
                     output::bytes(status.disk_free_bytes),
@@ -351,15 +351,6 @@ fn nodes_text(sight: &ClusterSnapshot) -> String {
     ];
 
     table(&headings, &rows)
-}
-
-fn uptime(ms: u64) -> String {
-    match ms / 1000 {
-        seconds @ 0..120 => format!("{seconds} s"),
-        seconds @ 120..7200 => format!("{} min", seconds / 60),
-        seconds @ 7200..172_800 => format!("{} h", seconds / 3600),
-        seconds => format!("{} d", seconds / 86_400),
-    }
 }
 
 /// Returns the numbers of topics, partitions and leaderless partitions.

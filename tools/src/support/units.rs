@@ -1,6 +1,8 @@
 //! Parses durations such as `7d` and sizes such as `1GB`, in flags and in topic configs. A number without a unit is in
 //! the unit that the flag or config names.
 
+pub(crate) use raftline_broker::config::units::format_millis;
+
 use crate::support::failure::{Code, failure, require};
 use raftline_broker::config::units;
 use raftline_client::ErrorCode;
@@ -50,21 +52,11 @@ pub(crate) fn millis(text: &str) -> Result<u64, String> {
     parsed.ok_or_else(|| format!("expected a number of milliseconds, or {DURATION}"))
 }
 
-/// Parses a number of bytes, or a size with a unit. A unit must end in `B`, because tools disagree on whether `1G` is a
-/// power of 1000 or of 1024.
+/// Parses a number of bytes, or a size with a unit.
 pub(crate) fn bytes<T: TryFrom<u64>>(text: &str) -> Result<T, String> {
-    let text = text.trim();
-    let with_unit = || {
-        let size = text
-            .parse::<bytesize::ByteSize>()
-            .ok()
-            .filter(|_| text.ends_with(['b', 'B']))?;
-        // The library saturates on overflow.
-        Some(size.as_u64()).filter(|bytes| *bytes < u64::MAX)
-    };
-    text.parse().ok().or_else(with_unit).and_then(|bytes| T::try_from(bytes).ok()).ok_or_else(|| {
-        "expected a number of bytes, or a size such as 64KiB, 1GiB (powers of 1024) or 1GB (powers of 1000)".into()
-    })
+    units::size(text)
+        .and_then(|bytes| T::try_from(bytes).ok())
+        .ok_or_else(|| EXPECTED_SIZE.to_owned())
 }
 
 /// Converts the values of the topic configs that hold a duration or a size to the plain numbers that brokers expect.
@@ -82,7 +74,7 @@ pub(crate) fn topic_configs(
         let is_plain = value.trim().parse::<i64>().is_ok() || ConfigKey::find(&name).is_none();
         let number = match name.rsplit('.').next() {
             Some("ms") if !is_plain => millis(&value),
-            Some("bytes") if !is_plain => bytes(&value),
+            Some("bytes") if !is_plain => config_bytes(&value),
             _ => return Ok((name, value)),
         };
 
@@ -121,27 +113,14 @@ pub(crate) fn config_text(name: &str, value: &str) -> String {
     }
 }
 
-/// Formats a duration exactly, in a form that [`millis`] reads.
-pub(crate) fn format_millis(mut ms: u64) -> String {
-    let mut text = String::new();
-    for (unit, length) in [
-        ("d", 86_400_000),
-        ("h", 3_600_000),
-        ("m", 60_000),
-        ("s", 1000),
-        ("ms", 1),
-    ] {
-        if ms >= length {
-            text += &format!("{}{unit}", ms / length);
-            ms %= length;
-        }
+/// Parses a topic config's size, whose unit must end in `B`. A duration that is given by mistake, as in
+/// `retention.bytes=30m`, would otherwise delete records.
+fn config_bytes(text: &str) -> Result<u64, String> {
+    if !text.trim_end().ends_with(['b', 'B']) {
+        return Err(EXPECTED_SIZE.to_owned());
     }
 
-    if text.is_empty() {
-        "0s".to_owned()
-    } else {
-        text
-    }
+    bytes(text)
 }
 
 /// Rejects a name that is nearly that of a topic config. Other unknown names pass, because a newer broker may know them.
@@ -163,6 +142,8 @@ fn check_spelling(name: &str) -> anyhow::Result<()> {
 }
 
 const DURATION: &str = "a duration such as 500ms, 30s, 15m, 1h30m or 7d";
+
+const EXPECTED_SIZE: &str = "expected a number of bytes, or a size such as 64KiB, 1GiB (powers of 1024) or 1GB (powers of 1000)";
 
 #[cfg(test)]
 mod tests {
@@ -186,19 +167,17 @@ mod tests {
     #[test]
     fn ambiguous_sizes_are_rejected() {
         assert_eq!(
-            ["1GB", "1 gib", "1.5KiB"].map(bytes::<u64>),
+            ["1GB", "1 gib", "1.5KiB"].map(config_bytes),
             [Ok(1_000_000_000), Ok(1 << 30), Ok(1536)]
         );
-        for text in ["1G", "1.000", "1,5GB", "GB", "-1GB", "99999999999EB"] {
-            assert!(bytes::<u64>(text).is_err(), "{text}");
+        for text in ["1G", "30m", "1.000", "1,5GB", "GB", "-1GB", "99999999999EB"] {
+            assert!(config_bytes(text).is_err(), "{text}");
         }
     }
 
     #[test]
-    fn formatted_durations_are_read_back() {
-        assert_eq!(format_millis(5_400_000), "1h30m");
-        for ms in [0, 1, 999, 61_001, 604_800_000, u64::MAX] {
-            assert_eq!(millis(&format_millis(ms)), Ok(ms));
-        }
+    fn flags_read_a_short_unit_as_a_power_of_1024() {
+        assert_eq!(bytes::<u64>("1G"), Ok(1 << 30));
+        assert!(bytes::<u32>("4G").is_err());
     }
 }

@@ -407,9 +407,7 @@ fn replicas(topic: &TopicInfo) -> (Vec<u32>, Vec<u32>) {
 }
 
 fn parse_size(text: &str) -> anyhow::Result<u64> {
-    let bytes = text
-        .parse::<bytesize::ByteSize>()
-        .map_or(0, |size| size.as_u64());
+    let bytes = crate::support::units::bytes::<u64>(text).unwrap_or(0);
     ensure!(bytes > 0, "expected a size such as 512MiB or 4GiB");
     Ok(bytes)
 }

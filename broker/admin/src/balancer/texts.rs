@@ -1,5 +1,6 @@
 //! The balancer's explanations for people, which the API, the health checks and the log share.
 
+use crate::findings::wording;
 use raftline_balancer::plan::{Move, Obstacle, StuckCause};
 use raftline_balancer::report::SlotLoad;
 use raftline_balancer::status::{Delay, Pause};
@@ -156,10 +157,7 @@ fn brokers(nodes: &[NodeId]) -> String {
 }
 
 fn time(duration: Duration) -> String {
-    match duration.as_secs() {
-        seconds @ ..120 => format!("{} s", seconds.max(1)),
-        seconds => format!("{} min", seconds.div_ceil(60)),
-    }
+    wording::duration(duration.as_secs().max(1))
 }
 
 pub(super) const HIDDEN_OBSTACLE: &str = "The balancer has a problem with a topic that you may not describe. Ask for that permission to see the details.";

@@ -1,5 +1,7 @@
 //! The formats of sizes, durations, brokers and partitions in findings. The CLI's other output uses them too.
 
+use raftline_config::units::format_millis;
+
 /// The maximum number of partitions that one message names.
 const PARTITIONS_NAMED_MAX: usize = 3;
 
@@ -8,12 +10,11 @@ pub fn bytes(bytes: u64) -> String {
     bytesize::ByteSize(bytes).to_string()
 }
 
-/// Formats an estimated duration in seconds, minutes or hours, and rounds it up.
+/// Formats an estimated duration. From two minutes on, it is rounded up to whole minutes.
 pub fn duration(seconds: u64) -> String {
     match seconds {
-        ..120 => format!("{seconds} s"),
-        120..7200 => format!("{} minutes", seconds.div_ceil(60)),
-        7200.. => format!("{} hours", seconds.div_ceil(3600)),
+        ..120 => format_millis(seconds * 1000),
+        120.. => format_millis(seconds.div_ceil(60).saturating_mul(60_000)),
     }
 }
 

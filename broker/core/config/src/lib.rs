@@ -542,7 +542,7 @@ impl Reader<'_> {
 
     fn size(&self, key: &'static str, min: u64, max: u64) -> Result<Option<u64>, ConfigError> {
         let expected = format!(
-            "a size from {min} to {max} bytes, as a whole number with a unit, such as 1536MiB or 2GiB"
+            "a size from {min} to {max} bytes, as a number with a unit, such as 1536MiB or 2GiB"
         );
         self.optional(key, &expected, |text| {
             size(text).filter(|bytes| (min..=max).contains(bytes))

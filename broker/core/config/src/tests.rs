@@ -275,10 +275,7 @@ fn errors_name_key_value_origin_and_expected_values() {
             &["--grpc", "127.0.0.1:9", "--peer", "1=127.0.0.1:8"],
             "127.0.0.1:8, which is this broker's address in --peer",
         ),
-        (
-            &["--disk-reserve", "5 elephants"],
-            "whole number with a unit",
-        ),
+        (&["--disk-reserve", "5 elephants"], "a number with a unit"),
         (&["--default-segment-bytes", "1"], "from 4096 to"),
         (&["--log-format", "xml"], "text or json"),
         (
@@ -560,12 +557,15 @@ fn sizes_have_binary_suffixes() {
         ("2 GiB", Some(2 << 30)),
         ("1m", Some(1 << 20)),
         ("2Gi", Some(2 << 30)),
+        ("1G", Some(1 << 30)),
+        ("1GB", Some(1_000_000_000)),
+        ("1.5MiB", Some(3 << 19)),
     ];
     for (text, expected) in cases {
         assert_eq!(size(text), expected, "{text}");
     }
 
-    for text in ["", "MiB", "-1", "1.5MiB", "99999999999TiB"] {
+    for text in ["", "MiB", "-1", "1.000", "1,5GB", "99999999999TiB"] {
         assert_eq!(size(text), None, "{text}");
     }
 }

@@ -1,42 +1,56 @@
-//! Parses the durations and sizes that options take.
+//! Parses and formats the durations and sizes of the broker's options and of the CLI.
+
+use bytesize::{ParseOptions, UnitSystem};
+use jiff::fmt::friendly::{Spacing, SpanParser, SpanPrinter};
+use jiff::{Span, SpanRelativeTo, SpanRound, Unit};
+use std::time::Duration;
 
 /// Parses a duration with units, such as `7d`, `1.5h`, `1h30m` or `2 weeks`, into milliseconds. Returns `None` if a
-/// number has no unit, or if a part is not a whole number of milliseconds.
+/// number has no unit, or if the duration is not a whole number of milliseconds.
 #[must_use]
 pub fn millis(text: &str) -> Option<u64> {
-    let mut rest = text.trim();
-    let mut total = None;
-    while !rest.is_empty() {
-        let (number, tail) = rest.split_at(rest.find(|c: char| !c.is_ascii_digit() && c != '.')?);
-        let tail = tail.trim_start();
-        let (unit, tail) = tail.split_at(
-            tail.find(|c: char| !c.is_ascii_alphabetic())
-                .unwrap_or(tail.len()),
-        );
-        total = Some(scaled(number, unit_millis(unit)?)?.checked_add(total.unwrap_or(0))?);
-        rest = tail.trim_start();
+    // Some tools read `M` as months, and others as minutes. The library would read `1,000s` as one second.
+    let mut units = text.split(|character: char| !character.is_ascii_alphabetic());
+    if units.any(|unit| unit == "M") || text.contains(',') {
+        return None;
     }
 
-    total
+    let duration = duration(&text.trim().to_ascii_lowercase())?;
+    if !duration.subsec_nanos().is_multiple_of(1_000_000) {
+        return None;
+    }
+
+    duration.as_millis().try_into().ok()
 }
 
-/// Parses a size in bytes. `KB` to `TB` are powers of 1000. `KiB` to `TiB`, `Ki` to `Ti` and `K` to `T` are powers of 1024.
-pub(crate) fn size(text: &str) -> Option<u64> {
-    let digits = text.trim_end_matches(|c: char| !c.is_ascii_digit());
-    let unit = match text[digits.len()..].trim().to_ascii_lowercase().as_str() {
-        "" | "b" => 1,
-        "kib" | "ki" | "k" => 1 << 10,
-        "mib" | "mi" | "m" => 1 << 20,
-        "gib" | "gi" | "g" => 1 << 30,
-        "tib" | "ti" | "t" => 1_u64 << 40,
-        "kb" => 1_000,
-        "mb" => 1_000_000,
-        "gb" => 1_000_000_000,
-        "tb" => 1_000_000_000_000,
-        _ => return None,
-    };
+/// Formats a duration exactly, in a form that [`millis`] reads, such as `1h30m`.
+#[must_use]
+pub fn format_millis(ms: u64) -> String {
+    let printer = SpanPrinter::new().spacing(Spacing::None);
+    let duration = Duration::from_millis(ms);
+    let in_days = SpanRound::new().largest(Unit::Day).days_are_24_hours();
 
-    digits.parse::<u64>().ok()?.checked_mul(unit)
+    match Span::try_from(duration).and_then(|span| span.round(in_days)) {
+        Ok(span) => printer.span_to_string(&span),
+        // A span holds less than 20,000 years. Longer durations are shown in hours.
+        Err(_) => printer.unsigned_duration_to_string(&duration),
+    }
+}
+
+/// Parses a number of bytes, or a size with a unit. `KB` to `TB` are powers of 1000. `KiB` to `TiB`, `Ki` to `Ti` and
+/// `K` to `T` are powers of 1024.
+#[must_use]
+pub fn size(text: &str) -> Option<u64> {
+    let text = text.trim();
+    // The library would read `1.000` as one byte.
+    if !text.ends_with(char::is_alphabetic) {
+        return text.parse().ok();
+    }
+
+    let options = ParseOptions::default().short_units(UnitSystem::Iec);
+    let bytes = options.parse(text).ok()?.as_u64();
+    // The library saturates on overflow.
+    (bytes < u64::MAX).then_some(bytes)
 }
 
 /// Parses the value of a numeric option within `min..=max`. The end of the option's name says which units it accepts.
@@ -60,37 +74,16 @@ pub(crate) fn option_number<T: TryFrom<u64>>(
         .ok()
 }
 
-fn unit_millis(unit: &str) -> Option<u64> {
-    // Some tools read `M` as months, and others as minutes.
-    if unit == "M" {
-        return None;
+fn duration(text: &str) -> Option<Duration> {
+    // Only a span has days and weeks, but it cannot hold the 2147483647 hours with which Kafka's users mean "forever".
+    let parser = SpanParser::new();
+    if let Ok(duration) = parser.parse_unsigned_duration(text) {
+        return Some(duration);
     }
 
-    Some(match unit.to_ascii_lowercase().as_str() {
-        "ms" | "millisecond" | "milliseconds" => 1,
-        "s" | "sec" | "secs" | "second" | "seconds" => 1_000,
-        "m" | "min" | "mins" | "minute" | "minutes" => 60_000,
-        "h" | "hr" | "hrs" | "hour" | "hours" => 3_600_000,
-        "d" | "day" | "days" => 86_400_000,
-        "w" | "week" | "weeks" => 604_800_000,
-        _ => return None,
-    })
-}
-
-/// Multiplies a decimal number by `factor`. Returns `None` unless the product is a whole number.
-fn scaled(number: &str, factor: u64) -> Option<u64> {
-    let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
-    let product = format!("{whole}{fraction}")
-        .parse::<u128>()
-        .ok()?
-        .checked_mul(factor.into())?;
-    let divisor = 10_u128.checked_pow(fraction.len().try_into().ok()?)?;
-
-    product
-        .is_multiple_of(divisor)
-        .then(|| product / divisor)?
-        .try_into()
-        .ok()
+    let span = parser.parse_span(text).ok()?;
+    let signed = span.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?;
+    signed.try_into().ok()
 }
 
 #[cfg(test)]
@@ -104,6 +97,8 @@ mod tests {
             ("1.5h", 5_400_000),
             ("1h 30m", 5_400_000),
             ("2 Weeks", 1_209_600_000),
+            ("1w1d1h1m1s1ms", 694_861_001),
+            ("2147483647h", 2_147_483_647 * 3_600_000),
         ] {
             assert_eq!(millis(text), Some(expected), "{text}");
         }
@@ -114,6 +109,11 @@ mod tests {
             "d",
             "1h30",
             "1M",
+            "1mo",
+            "1y",
+            "1.5d",
+            "30m1h",
+            "1d ago",
             "1,000ms",
             "0.5ms",
             "-1s",
@@ -121,6 +121,17 @@ mod tests {
             "99999999999999999w",
         ] {
             assert_eq!(millis(text), None, "{text}");
+        }
+    }
+
+    #[test]
+    fn formatted_durations_are_read_back() {
+        assert_eq!(
+            [0, 1500, 5_400_000, 1_209_600_000].map(format_millis),
+            ["0s", "1s500ms", "1h30m", "14d"]
+        );
+        for ms in [0, 1, 999, 61_001, 604_800_000, u64::MAX] {
+            assert_eq!(millis(&format_millis(ms)), Some(ms));
         }
     }
 

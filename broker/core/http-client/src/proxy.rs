@@ -5,6 +5,7 @@ use base64::prelude::{BASE64_STANDARD, Engine as _};
 use hyper::client::conn::http1;
 use hyper::{Request, Uri, header};
 use hyper_util::rt::TokioIo;
+use percent_encoding::percent_decode_str;
 use raftline_security::rustls::ClientConfig;
 use raftline_security::{Secret, tls, tls::Duplex};
 use std::io;
@@ -34,7 +35,8 @@ impl Proxy {
 
         let (login, server) = rest.rsplit_once('@').unwrap_or(("", rest));
         let server: Uri = format!("http://{server}").parse().ok()?;
-        let credentials = BASE64_STANDARD.encode(percent_decode(login));
+        let decoded_login: Vec<u8> = percent_decode_str(login).collect();
+        let credentials = BASE64_STANDARD.encode(decoded_login);
         let exceptions = either("no_proxy").unwrap_or_default().to_ascii_lowercase();
         Some(Self {
             address: format!("{}:{}", server.host()?, server.port_u16().unwrap_or(80)),
@@ -121,22 +123,6 @@ pub fn is_loopback(url: &Uri) -> bool {
         || bare_host(url)
             .parse()
             .is_ok_and(|ip: IpAddr| ip.is_loopback())
-}
-
-fn percent_decode(text: &str) -> Vec<u8> {
-    let mut parts = text.split('%');
-    let mut bytes = Vec::from(parts.next().unwrap_or_default());
-    for part in parts {
-        match part
-            .get(..2)
-            .and_then(|digits| u8::from_str_radix(digits, 16).ok())
-        {
-            Some(byte) => bytes.extend([byte].into_iter().chain(part[2..].bytes())),
-            None => bytes.extend(std::iter::once(b'%').chain(part.bytes())),
-        }
-    }
-
-    bytes
 }
 
 #[cfg(test)]

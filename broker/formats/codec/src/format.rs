@@ -145,7 +145,7 @@ impl Format {
             Self::Auto => return Some(guess(bytes).text),
             Self::Text => return Some(String::from_utf8_lossy(bytes)),
             Self::Json => return json::checked(bytes).ok().map(json::compact),
-            Self::Hex => hex(bytes),
+            Self::Hex => const_hex::encode(bytes),
             Self::Base64 => BASE64_STANDARD.encode(bytes),
             Self::Short => i16::from_be_bytes(bytes.try_into().ok()?).to_string(),
             Self::Integer => i32::from_be_bytes(bytes.try_into().ok()?).to_string(),
@@ -212,22 +212,11 @@ pub(crate) fn guess(bytes: &[u8]) -> Decoded<'_> {
     let is_binary = |byte: &u8| *byte < b' ' && !b"\t\n\r\x1b".contains(byte);
     match str::from_utf8(bytes) {
         Ok(text) if !bytes.iter().any(is_binary) => Decoded::new(bytes, text.into(), Format::Text),
-        _ => Decoded::new(bytes, hex(bytes).into(), Format::Hex),
+        _ => Decoded::new(bytes, const_hex::encode(bytes).into(), Format::Hex),
     }
-}
-
-pub(crate) fn hex(bytes: &[u8]) -> String {
-    let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
-    digits
-        .filter_map(|digit| char::from_digit(digit.into(), 16))
-        .collect()
 }
 
 fn from_hex(text: &str) -> Option<Vec<u8>> {
-    let mut digits = text.split_whitespace().flat_map(str::chars);
-    let mut bytes = Vec::new();
-    while let Some(high) = digits.next() {
-        bytes.push(u8::try_from(high.to_digit(16)? * 16 + digits.next()?.to_digit(16)?).ok()?);
-    }
-    Some(bytes)
+    let digits: String = text.split_whitespace().collect();
+    const_hex::decode(digits).ok()
 }

@@ -2,7 +2,6 @@
 //! after those fields appear as hex, under `rest`.
 
 use crate::Record;
-use crate::format::hex;
 use Field::{Id, Int, State, Text};
 use serde_json::{Map, Value};
 
@@ -72,14 +71,14 @@ fn fields(mut rest: &[u8], layout: Layout) -> Option<Map<String, Value>> {
                 Ok(length) => str::from_utf8(rest.split_off(..length)?).ok()?.into(),
                 Err(_) => Value::Null,
             },
-            Id => hex(rest.split_off(..16)?).into(),
+            Id => const_hex::encode(rest.split_off(..16)?).into(),
             State => (*STATES.get(usize::from(*rest.split_off_first()?))?).into(),
         };
         fields.insert(name.to_owned(), value);
     }
 
     if !rest.is_empty() {
-        fields.insert("rest".to_owned(), hex(rest).into());
+        fields.insert("rest".to_owned(), const_hex::encode(rest).into());
     }
     Some(fields)
 }

@@ -56,16 +56,16 @@ impl AwsKey {
         }
         query.push_str("&X-Amz-SignedHeaders=host");
 
-        let body_digest = hex(&sha256([""]));
+        let body_digest = const_hex::encode(sha256([""]));
         let request = format!("GET\n/\n{query}\nhost:{host}\n\nhost\n{body_digest}");
-        let request_digest = hex(&sha256([request]));
+        let request_digest = const_hex::encode(sha256([request]));
         let summary = format!("{ALGORITHM}\n{time}\n{scope}\n{request_digest}");
 
         let mut key = format!("AWS4{}", self.secret.expose()).into_bytes();
         for part in scope.split('/') {
             key = sign(&key, part);
         }
-        let signature = hex(&sign(&key, &summary));
+        let signature = const_hex::encode(sign(&key, &summary));
 
         // AWS's own signers also add their name after signing.
         format!("https://{host}/?{query}&X-Amz-Signature={signature}&User-Agent={CLIENT_ID}")
@@ -88,11 +88,6 @@ fn region_of(address: &str) -> Option<&str> {
 fn sign(key: &[u8], text: &str) -> Vec<u8> {
     let key = hmac::Key::new(hmac::HMAC_SHA256, key);
     hmac::sign(&key, text.as_bytes()).as_ref().to_vec()
-}
-
-fn hex(bytes: &[u8]) -> String {
-    let pairs: Vec<String> = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
-    pairs.concat()
 }
 
 const ALGORITHM: &str = "AWS4-HMAC-SHA256";

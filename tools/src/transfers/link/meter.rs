@@ -249,7 +249,7 @@ mod tests {
         let second = read(&mut meter, &[(1020, Some(1100))], 2);
         assert_eq!(
             second.text(),
-            "20%, 20.0 MiB copied (80.0 MiB left to copy at 10.0 MiB/s, about 8 s remaining)"
+            "20%, 20.0 MiB copied (80.0 MiB left to copy at 10.0 MiB/s, about 8s remaining)"
         );
 
         let last = read(&mut meter, &[(1100, Some(1100))], 4);
@@ -265,13 +265,13 @@ mod tests {
         let pause = read(&mut meter, &[(1020, Some(1100))], 1).with_rate_limit(limit);
         assert_eq!(
             pause.text(),
-            "20%, 20.0 MiB copied (80.0 MiB left to copy), about 3 hours remaining at the rate limit"
+            "20%, 20.0 MiB copied (80.0 MiB left to copy), about 2h17m remaining at the rate limit"
         );
 
         let burst = read(&mut meter, &[(1090, Some(1100))], 2).with_rate_limit(limit);
         assert_eq!(
             burst.text(),
-            "90%, 90.0 MiB copied (10.0 MiB left to copy at 10.0 KiB/s, about 18 minutes remaining)"
+            "90%, 90.0 MiB copied (10.0 MiB left to copy at 10.0 KiB/s, about 18m remaining)"
         );
     }
 

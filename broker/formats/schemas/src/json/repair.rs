@@ -3,10 +3,10 @@
 //! That registry does not check a schema against its meta-schema. It only requires that the keywords which it reads have the right
 //! JSON types, and it never reads a definition that nothing refers to.
 
+use percent_encoding::percent_encode_byte;
 use referencing::Draft;
 use serde_json::{Map, Value};
 use std::collections::{BTreeSet, HashSet};
-use std::fmt::Write as _;
 
 /// Adjusts a schema in place so that the JSON Schema library accepts it. Returns true if that required removing a
 /// keyword for which Confluent's registry would reject the schema.
@@ -45,8 +45,7 @@ pub(super) fn encoded_uri(uri: &str) -> String {
         if is_allowed {
             encoded.push(char::from(*byte));
         } else {
-            // Writing to a string does not fail.
-            let _ = write!(encoded, "%{byte:02X}");
+            encoded.push_str(percent_encode_byte(*byte));
         }
     }
 
