@@ -13,7 +13,7 @@ use raftline_proto::ids::{
     ProducerId, Term, TopicId,
 };
 use raftline_proto::metadata::{BrokerRecord, MetadataRecord, PartitionRecord, ReplicaChanges};
-use raftline_proto::peer::{self, group_message, peer_frame};
+use raftline_proto::peer::{self, group_message};
 use raftline_proto::producers::{ProducerState, RememberedBatch};
 use raftline_proto::snapshot::SnapshotPart;
 use raftline_proto::time::Timestamp;
@@ -39,7 +39,7 @@ fn main() -> io::Result<()> {
         write("payload", at, &body.encode_payload().unwrap_or_default())?;
     }
     write("entry_run", 0, &run)?;
-    write("frame", batches.len(), &frame(run).encode_to_vec())
+    write("frame", batches.len(), &append(run).encode_to_vec())
 }
 
 fn write(target: &str, at: usize, bytes: &[u8]) -> io::Result<()> {
@@ -266,7 +266,7 @@ fn run(batches: &[Bytes], bodies: &[EntryBody]) -> Vec<u8> {
     run
 }
 
-fn frame(entries: Vec<u8>) -> peer::PeerFrame {
+fn append(entries: Vec<u8>) -> peer::GroupMessage {
     let previous = Some(peer::EntryId { term: 1, index: 0 });
     let append = peer::Append {
         term: 1,
@@ -277,14 +277,5 @@ fn frame(entries: Vec<u8>) -> peer::PeerFrame {
         round: 0,
     };
     let message = Some(group_message::Message::Append(append));
-    let messages = vec![peer::GroupMessage { group: 1, message }];
-    let batch = peer::Batch {
-        from_incarnation: 1,
-        to_incarnation: 2,
-        messages,
-    };
-
-    peer::PeerFrame {
-        frame: Some(peer_frame::Frame::Batch(batch)),
-    }
+    peer::GroupMessage { group: 1, message }
 }

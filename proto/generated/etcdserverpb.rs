@@ -2499,7 +2499,7 @@ pub mod maintenance_client {
             let path = "/etcdserverpb.Maintenance/Defragment";
             unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
-        /// Streams a file for `raftline table import`. Since feature level 16.
+        /// Streams a file for `raftline table import`.
         pub async fn snapshot(
             &mut self,
             request: impl tonic::IntoRequest<super::SnapshotRequest>,
@@ -2524,7 +2524,7 @@ pub mod maintenance_client {
                 .insert(GrpcMethod::new("etcdserverpb.Maintenance", "Snapshot"));
             self.inner.server_streaming(req, path, codec).await
         }
-        /// Adds a part of such a file to the table. etcd has no such call. Since feature level 16.
+        /// Adds a part of such a file to the table. etcd has no such call.
         pub async fn import(
             &mut self,
             request: impl tonic::IntoRequest<super::TableChunk>,
@@ -2573,12 +2573,12 @@ pub mod maintenance_server {
             >
             + std::marker::Send
             + 'static;
-        /// Streams a file for `raftline table import`. Since feature level 16.
+        /// Streams a file for `raftline table import`.
         fn snapshot(
             &self,
             request: tonic::Request<super::SnapshotRequest>,
         ) -> impl Future<Output = std::result::Result<tonic::Response<Self::SnapshotStream>, tonic::Status>> + std::marker::Send;
-        /// Adds a part of such a file to the table. etcd has no such call. Since feature level 16.
+        /// Adds a part of such a file to the table. etcd has no such call.
         fn import(
             &self,
             request: tonic::Request<super::TableChunk>,

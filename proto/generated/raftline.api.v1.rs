@@ -278,7 +278,7 @@ pub struct FetchReply {
     /// higher ids.
     #[prost(uint64, tag = "7")]
     pub raft_group: u64,
-    /// The first offset of the oldest open transaction, or else the high watermark. Absent from older brokers.
+    /// The first offset of the oldest open transaction, or else the high watermark.
     #[prost(uint64, optional, tag = "8")]
     pub last_stable_offset: ::core::option::Option<u64>,
     /// A number that rises with each restore or unsafe recovery of the partition. 0 if there was none.
@@ -473,11 +473,10 @@ pub struct PartitionInfo {
     /// True if an operator chose the preferred leader, so the controller does not change it.
     #[prost(bool, tag = "11")]
     pub pinned: bool,
-    /// The replicas that the partition should end up with, including any that are being rebuilt. Older brokers leave it
-    /// empty.
+    /// The replicas that the partition should end up with, including any that are being rebuilt.
     #[prost(uint32, repeated, tag = "12")]
     pub destination: ::prost::alloc::vec::Vec<u32>,
-    /// The brokers that lost their replica and get a new one when they return. Empty from older brokers.
+    /// The brokers that lost their replica and get a new one when they return.
     #[prost(uint32, repeated, tag = "13")]
     pub awaited: ::prost::alloc::vec::Vec<u32>,
 }
@@ -766,18 +765,18 @@ pub struct NodeStatusReply {
     /// True if logs had to wait for a file descriptor within the last minute.
     #[prost(bool, tag = "16")]
     pub descriptors_short: bool,
-    /// The cluster's feature level as known to this broker. Since level 2.
+    /// The cluster's feature level as known to this broker.
     #[prost(uint32, tag = "19")]
     pub feature_level: u32,
-    /// The highest feature level that this broker supports. Since level 2.
+    /// The highest feature level that this broker supports.
     #[prost(uint32, tag = "20")]
     pub feature_level_max: u32,
     #[prost(message, optional, tag = "21")]
     pub dropped: ::core::option::Option<Dropped>,
-    /// The results of the health checks. Absent from older brokers.
+    /// The results of the health checks.
     #[prost(message, optional, tag = "22")]
     pub health: ::core::option::Option<NodeHealth>,
-    /// The resource usage. Absent from older brokers.
+    /// The resource usage.
     #[prost(message, optional, tag = "23")]
     pub spent: ::core::option::Option<Spent>,
 }
@@ -974,13 +973,13 @@ pub struct ReplicaStatus {
     /// The previous leader of a leaderless replica, if the replica has seen one since it started.
     #[prost(uint32, optional, tag = "20")]
     pub last_leader_node: ::core::option::Option<u32>,
-    /// The offset below which every transaction has ended. Absent from older brokers, and if the replica is not running.
+    /// The offset below which every transaction has ended. Absent if the replica is not running.
     #[prost(uint64, optional, tag = "21")]
     pub last_stable_offset: ::core::option::Option<u64>,
     /// The open transaction that determines the last stable offset, if there is one.
     #[prost(message, optional, tag = "22")]
     pub oldest_transaction: ::core::option::Option<OpenTransaction>,
-    /// The size of the replica's log. Absent from older brokers, and if the replica is not running.
+    /// The size of the replica's log. Absent if the replica is not running.
     #[prost(uint64, optional, tag = "23")]
     pub log_bytes: ::core::option::Option<u64>,
     /// Why the replica's coordinator or table cannot load its log. Empty if it can, or if the partition has neither.
@@ -2668,7 +2667,7 @@ pub mod broker_client {
             unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Raises the feature level. Older versions can then neither join nor open the data directories. INVALID_REQUEST lists the
-        /// brokers that do not support the level or do not respond. Since level 2.
+        /// brokers that do not support the level or do not respond.
         pub async fn finalize_upgrade(
             &mut self,
             request: impl tonic::IntoRequest<super::FinalizeUpgradeRequest>,
@@ -3012,8 +3011,8 @@ pub mod broker_client {
             let path = "/raftline.api.v1.Broker/AlterSubject";
             unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
-        /// Users, ACLs and quotas, since feature level 10. Listings include every acknowledged change, and changes are
-        /// idempotent. docs/security.md lists the permission that each method needs.
+        /// Users, ACLs and quotas. Listings include every acknowledged change, and changes are
+        /// idempotent. docs/permissions.md lists the permission that each method needs.
         pub async fn list_users(
             &mut self,
             request: impl tonic::IntoRequest<super::ListUsersRequest>,
@@ -3087,7 +3086,7 @@ pub mod broker_client {
             let path = "/raftline.api.v1.Broker/ListTableBindings";
             unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
-        /// Chooses the table that the etcd or Redis listener serves to a user. Grants no permission. Needs feature level 16.
+        /// Chooses the table that the etcd or Redis listener serves to a user. Grants no permission.
         pub async fn bind_table(
             &mut self,
             request: impl tonic::IntoRequest<super::TableBinding>,
@@ -3276,7 +3275,7 @@ pub mod broker_server {
             request: tonic::Request<super::TrustClockRequest>,
         ) -> impl Future<Output = std::result::Result<tonic::Response<super::TrustClockReply>, tonic::Status>> + std::marker::Send;
         /// Raises the feature level. Older versions can then neither join nor open the data directories. INVALID_REQUEST lists the
-        /// brokers that do not support the level or do not respond. Since level 2.
+        /// brokers that do not support the level or do not respond.
         fn finalize_upgrade(
             &self,
             request: tonic::Request<super::FinalizeUpgradeRequest>,
@@ -3496,8 +3495,8 @@ pub mod broker_server {
             &self,
             request: tonic::Request<super::AlterSubjectRequest>,
         ) -> impl Future<Output = std::result::Result<tonic::Response<super::AdminReply>, tonic::Status>> + std::marker::Send;
-        /// Users, ACLs and quotas, since feature level 10. Listings include every acknowledged change, and changes are
-        /// idempotent. docs/security.md lists the permission that each method needs.
+        /// Users, ACLs and quotas. Listings include every acknowledged change, and changes are
+        /// idempotent. docs/permissions.md lists the permission that each method needs.
         fn list_users(
             &self,
             request: tonic::Request<super::ListUsersRequest>,
@@ -3536,7 +3535,7 @@ pub mod broker_server {
             tonic::Response<super::ListTableBindingsReply>,
             tonic::Status,
         >> + std::marker::Send;
-        /// Chooses the table that the etcd or Redis listener serves to a user. Grants no permission. Needs feature level 16.
+        /// Chooses the table that the etcd or Redis listener serves to a user. Grants no permission.
         fn bind_table(
             &self,
             request: tonic::Request<super::TableBinding>,

@@ -620,7 +620,7 @@ pub mod backups_client {
             let path = "/raftline.backups.v1.Backups/DescribeBackupSettings";
             unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
-        /// Stores settings in the metadata, where they override the brokers' options. Since feature level 17.
+        /// Stores settings in the metadata, where they override the brokers' options.
         pub async fn configure_backups(
             &mut self,
             request: impl tonic::IntoRequest<super::ConfigureBackupsRequest>,
@@ -728,7 +728,7 @@ pub mod backups_server {
             &self,
             request: tonic::Request<super::DescribeBackupSettingsRequest>,
         ) -> impl Future<Output = std::result::Result<tonic::Response<super::BackupSettings>, tonic::Status>> + std::marker::Send;
-        /// Stores settings in the metadata, where they override the brokers' options. Since feature level 17.
+        /// Stores settings in the metadata, where they override the brokers' options.
         fn configure_backups(
             &self,
             request: tonic::Request<super::ConfigureBackupsRequest>,

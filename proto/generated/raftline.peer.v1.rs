@@ -19,16 +19,7 @@ pub mod machine_calls {
         /// The request, in the state machine's own encoding.
         #[prost(bytes = "bytes", tag = "3")]
         pub request: ::prost::bytes::Bytes,
-        /// Whether `request` is a `TransactionCall` instead of a table's request. Since feature level 12.
-        #[prost(bool, tag = "4")]
-        pub is_transactional: bool,
-        /// Whether `request` is a `redis.RegionRequest`. Since feature level 14.
-        #[prost(bool, tag = "5")]
-        pub is_redis: bool,
-        /// Whether `request` is a `shares.Call`. Since feature level 15.
-        #[prost(bool, tag = "6")]
-        pub is_share: bool,
-        /// The type of state machine, for types that have no flag above. Since feature level 16.
+        /// The type of state machine.
         #[prost(uint32, tag = "7")]
         pub kind: u32,
     }
@@ -117,7 +108,7 @@ pub mod transaction_call {
         List(States),
         #[prost(message, tag = "11")]
         Marker(Marker),
-        /// Lists the open transactions, once the coordinator knows this history stamp. Since feature level 16.
+        /// Lists the open transactions, once the coordinator knows this history stamp.
         #[prost(uint64, tag = "12")]
         ListOpen(u64),
     }
@@ -269,12 +260,10 @@ pub mod coordinate_request {
         AllocateProducerIds(super::AllocateProducerIds),
         #[prost(message, tag = "8")]
         RaiseFeatureLevel(super::RaiseFeatureLevel),
-        /// This command and the next exist since feature level 5.
         #[prost(message, tag = "9")]
         ChangeSchemas(super::ChangeSchemas),
         #[prost(message, tag = "10")]
         ConfirmMetadata(super::ConfirmMetadata),
-        /// This command and all that follow exist since feature level 6.
         #[prost(message, tag = "11")]
         PlacePartition(super::PlacePartition),
         #[prost(message, tag = "12")]
@@ -295,22 +284,20 @@ pub mod coordinate_request {
         RecoverCoordinator(super::RecoverCoordinator),
         #[prost(message, tag = "20")]
         SnapshotMetadata(super::SnapshotMetadata),
-        /// User, ACL and quota records, encoded as in a log entry. Since feature level 10.
+        /// User, ACL and quota records, encoded as in a log entry.
         #[prost(bytes, tag = "21")]
         ChangeAccess(::prost::bytes::Bytes),
-        /// One table binding, encoded as in a log entry. Since feature level 16.
+        /// One table binding, encoded as in a log entry.
         #[prost(bytes, tag = "24")]
         BindTable(::prost::bytes::Bytes),
-        /// Since feature level 14.
         #[prost(message, tag = "22")]
         SplitRegion(super::SplitRegion),
-        /// Since feature level 15. `name` is the id of the group.
+        /// `name` is the id of the group.
         #[prost(message, tag = "23")]
         AlterGroup(super::AlterTopic),
-        /// Since feature level 16.
         #[prost(message, tag = "25")]
         ChangeLink(super::ChangeLink),
-        /// Since feature level 16. `name` is empty.
+        /// `name` is empty.
         #[prost(message, tag = "26")]
         AlterTopicDefaults(super::AlterTopic),
     }
@@ -475,10 +462,10 @@ pub struct RegisterBroker {
         ::prost::alloc::string::String,
         ::prost::alloc::string::String,
     >,
-    /// The broker's rack. Ignored below feature level 6.
+    /// The broker's rack.
     #[prost(string, optional, tag = "5")]
     pub rack: ::core::option::Option<::prost::alloc::string::String>,
-    /// The names of the applications' state machines that the broker can run. Ignored below feature level 16.
+    /// The names of the applications' state machines that the broker can run.
     #[prost(string, repeated, tag = "6")]
     pub machines: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
@@ -585,7 +572,7 @@ pub struct SettlePartition {
     /// The number of the completed reassignment (its assignment epoch), counted from 1 for each partition.
     #[prost(uint64, tag = "5")]
     pub assignment_epoch: u64,
-    /// The end of the leader's log. Used since feature level 16, if the report completes an unsafe recovery.
+    /// The end of the leader's log. Used if the report completes an unsafe recovery.
     #[prost(uint64, tag = "6")]
     pub end_offset: u64,
 }
@@ -606,7 +593,7 @@ pub struct ReportReplica {
     /// because it lost data.
     #[prost(bool, tag = "5")]
     pub is_gone: bool,
-    /// True if the replica is unusable because its log is too old for the leader to update. Since feature level 8.
+    /// True if the replica is unusable because its log is too old for the leader to update.
     #[prost(bool, tag = "6")]
     pub is_outdated: bool,
 }
@@ -640,7 +627,7 @@ pub struct CountVoters {
 /// Allocates a block of producer ids to a broker.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AllocateProducerIds {}
-/// Raises the feature level, if all brokers support it. Since feature level 2.
+/// Raises the feature level, if all brokers support it.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RaiseFeatureLevel {
     /// The feature level to raise the cluster to. 0 selects the highest level that all brokers support.
@@ -808,20 +795,10 @@ pub struct Refused {
     pub leader: ::core::option::Option<u32>,
 }
 /// The first frame of a connection is a Hello, and every later one is a Batch.
-#[derive(Clone, PartialEq, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PeerFrame {
-    #[prost(oneof = "peer_frame::Frame", tags = "1, 2")]
-    pub frame: ::core::option::Option<peer_frame::Frame>,
-}
-/// Nested message and enum types in `PeerFrame`.
-pub mod peer_frame {
-    #[derive(Clone, PartialEq, ::prost::Oneof)]
-    pub enum Frame {
-        #[prost(message, tag = "1")]
-        Hello(super::Hello),
-        #[prost(message, tag = "2")]
-        Batch(super::Batch),
-    }
+    #[prost(message, optional, tag = "1")]
+    pub hello: ::core::option::Option<Hello>,
 }
 /// The handshake request, which identifies the sender and the intended receiver.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -858,7 +835,7 @@ pub struct Hello {
     /// The newest protocol version that the sender supports. 0 means that it supports only `protocol_version`.
     #[prost(uint32, tag = "11")]
     pub protocol_version_max: u32,
-    /// The highest feature level that the sender supports. 0 means 1, because this field exists since level 2. A sender
+    /// The highest feature level that the sender supports. A sender
     /// below the cluster's level is rejected.
     #[prost(uint32, tag = "12")]
     pub feature_level_max: u32,
@@ -913,22 +890,9 @@ pub struct Refusal {
     /// A human-readable explanation that names both brokers and the remedy.
     #[prost(string, tag = "2")]
     pub message: ::prost::alloc::string::String,
-    /// With OLD_COPY, whether the sender was removed from the cluster. Older brokers say so only in the message.
+    /// With OLD_COPY, whether the sender was removed from the cluster.
     #[prost(bool, tag = "3")]
     pub is_removal: bool,
-}
-/// Messages for many groups, combined into one frame.
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct Batch {
-    /// The id of the sender's data directory.
-    #[prost(fixed64, tag = "1")]
-    pub from_incarnation: u64,
-    /// The id of the receiver's data directory. The batch's votes and acknowledgements are valid only between this
-    /// directory and the sender's.
-    #[prost(fixed64, tag = "2")]
-    pub to_incarnation: u64,
-    #[prost(message, repeated, tag = "3")]
-    pub messages: ::prost::alloc::vec::Vec<GroupMessage>,
 }
 /// One message to one group's replica. raft/src/types.rs describes the Raft messages.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -971,8 +935,7 @@ pub mod group_message {
         Leads(super::Leads),
         #[prost(message, tag = "13")]
         Vouched(super::Vouched),
-        /// A message between replicas that is not part of Raft, such as for repairing a log. Sent only to a broker that
-        /// supports feature level 7.
+        /// A message between replicas that is not part of Raft, such as for repairing a log.
         #[prost(message, tag = "14")]
         Side(super::Side),
         /// The sender's offline replicas. The list concerns the whole broker, so the group id is 0.
@@ -1030,8 +993,7 @@ pub struct Alive {
     /// The highest feature level that the sender supports, as in Hello.feature_level_max.
     #[prost(uint32, tag = "11")]
     pub feature_level_max: u32,
-    /// The send time, in microseconds by the sender's clock. This field and the next two need no feature level, because
-    /// older brokers ignore them.
+    /// The send time, in microseconds by the sender's clock.
     #[prost(uint64, tag = "12")]
     pub sent_us: u64,
     /// The `sent_us` of the last heartbeat that the sender got from the receiver, or 0 if none arrived since the sender's
@@ -1050,7 +1012,7 @@ pub struct Alive {
     /// The Raft groups whose state machine has failed, is blocked or is loading on the sender.
     #[prost(uint64, repeated, tag = "17")]
     pub stopped_machines: ::prost::alloc::vec::Vec<u64>,
-    /// The sender's approximate free disk space. Absent if unknown. Older brokers ignore this field and the next.
+    /// The sender's approximate free disk space. Absent if unknown.
     #[prost(message, optional, tag = "18")]
     pub disk: ::core::option::Option<Headroom>,
     /// The sender's approximate free memory for tables. Absent if unknown or unlimited.
@@ -1210,7 +1172,6 @@ pub struct Matched {
     #[prost(uint64, tag = "3")]
     pub commit: u64,
     /// True if the follower was removed from the Raft group and added again, and may not vote until it has caught up.
-    /// Never set below feature level 6.
     #[prost(bool, tag = "4")]
     pub joining: bool,
 }
@@ -1269,8 +1230,7 @@ pub struct Reset {
     /// The offset of the leader's first record.
     #[prost(uint64, tag = "4")]
     pub start_offset: u64,
-    /// The membership in effect at that entry, encoded as in a log entry. Older brokers leave it empty, which means the
-    /// group's initial membership.
+    /// The membership in effect at that entry, encoded as in a log entry. Empty means the group's initial membership.
     #[prost(bytes = "bytes", tag = "5")]
     pub membership: ::prost::bytes::Bytes,
 }
@@ -1308,7 +1268,6 @@ pub mod consumer_group_request {
         DescribeConsumer(::prost::alloc::string::String),
         #[prost(message, tag = "9")]
         HoldHeartbeat(super::HeldHeartbeat),
-        /// Since feature level 16.
         #[prost(message, tag = "10")]
         OffsetCopy(super::OffsetCopy),
     }
@@ -1399,7 +1358,7 @@ pub struct ConsumerHeartbeat {
     #[prost(bytes = "bytes", tag = "13")]
     pub fresh_id: ::prost::bytes::Bytes,
     /// The client's principal if ACLs are enforced: its regular expression matches only topics that it may describe.
-    /// From feature level 17, one line `Group:NAME` for each of the client's groups precedes the principal.
+    /// One line `Group:NAME` for each of the client's groups precedes the principal.
     #[prost(string, optional, tag = "14")]
     pub principal: ::core::option::Option<::prost::alloc::string::String>,
     /// The client's IP address, for ACLs that name hosts.
@@ -1667,7 +1626,7 @@ pub struct ConsumerGroupListing {
     /// Whether the group uses the consumer protocol (KIP-848).
     #[prost(bool, tag = "4")]
     pub is_consumer: bool,
-    /// The member count; 0 from older brokers.
+    /// The member count.
     #[prost(uint32, tag = "5")]
     pub members: u32,
 }
@@ -1878,19 +1837,17 @@ pub struct ReadTermsReply {
     #[prost(uint64, repeated, tag = "3")]
     pub voteless: ::prost::alloc::vec::Vec<u64>,
     /// The last log entry of each running replica, by Raft group. The requester uses it to check that its own log is up to
-    /// date. Older brokers leave it empty.
+    /// date.
     #[prost(btree_map = "uint64, message", tag = "4")]
     pub ends: ::prost::alloc::collections::BTreeMap<u64, EntryId>,
-    /// The voters of each Raft group that this broker leads. Older brokers leave it empty, and the requester must then
-    /// collect terms from more peers before it may vote.
+    /// The voters of each Raft group that this broker leads.
     #[prost(btree_map = "uint64, message", tag = "5")]
     pub led: ::prost::alloc::collections::BTreeMap<u64, Electorate>,
     /// The Raft groups for which this broker reports a term but cannot vote, because its replica is offline or has lost
-    /// its saved vote. Older brokers leave it empty.
+    /// its saved vote.
     #[prost(uint64, repeated, tag = "6")]
     pub abstaining: ::prost::alloc::vec::Vec<u64>,
     /// The Raft groups whose state machine on this broker is stopped, or has not loaded its log since the broker started.
-    /// Older brokers leave it empty.
     #[prost(uint64, repeated, tag = "7")]
     pub unready_machines: ::prost::alloc::vec::Vec<u64>,
 }
@@ -2321,8 +2278,7 @@ pub mod forwarding_client {
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
     /// Requests that a broker forwards on behalf of a client that it has admitted. The receiver responds from its own state or
-    /// rejects the request; it never forwards it again. A broker of another cluster gets FAILED_PRECONDITION. Needs no feature
-    /// level: older brokers return UNIMPLEMENTED, which callers tolerate.
+    /// rejects the request; it never forwards it again. A broker of another cluster gets FAILED_PRECONDITION.
     #[derive(Debug, Clone)]
     pub struct ForwardingClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -2463,7 +2419,7 @@ pub mod forwarding_client {
             unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
         /// Returns the Raft terms of all replicas on this broker, for a peer that has lost its saved terms and votes.
-        /// UNAVAILABLE while any term is unknown. Since feature level 7.
+        /// UNAVAILABLE while any term is unknown.
         pub async fn read_terms(
             &mut self,
             request: impl tonic::IntoRequest<super::ReadTermsRequest>,
@@ -2472,7 +2428,7 @@ pub mod forwarding_client {
             let path = "/raftline.peer.v1.Forwarding/ReadTerms";
             unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
-        /// Returns the cluster state that a joining broker needs. FAILED_PRECONDITION if it cannot join yet. Since feature level 6.
+        /// Returns the cluster state that a joining broker needs. FAILED_PRECONDITION if it cannot join yet.
         pub async fn describe_members(
             &mut self,
             request: impl tonic::IntoRequest<super::DescribeMembersRequest>,
@@ -2484,8 +2440,7 @@ pub mod forwarding_client {
             let path = "/raftline.peer.v1.Forwarding/DescribeMembers";
             unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
-        /// Appends to the audit topic, if this broker leads it. UNAVAILABLE if the batch is not known to be committed. Since
-        /// feature level 10.
+        /// Appends to the audit topic, if this broker leads it. UNAVAILABLE if the batch is not known to be committed.
         pub async fn append_audit(
             &mut self,
             request: impl tonic::IntoRequest<super::AppendAuditRequest>,
@@ -2506,8 +2461,7 @@ pub mod forwarding_client {
             let path = "/raftline.peer.v1.Forwarding/Inspect";
             unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
-        /// Runs a management operation for another broker, which has checked the client's permissions. Brokers that support
-        /// only feature level 16 or lower answer UNIMPLEMENTED.
+        /// Runs a management operation for another broker, which has checked the client's permissions.
         pub async fn run_operation(
             &mut self,
             request: impl tonic::IntoRequest<super::OperationRequest>,
@@ -2516,7 +2470,7 @@ pub mod forwarding_client {
             let path = "/raftline.peer.v1.Forwarding/RunOperation";
             unbox(crate::unary::call(&mut self.inner, req, path, codec).await)
         }
-        /// Passes requests to this broker's state machines. Replies may overtake each other. Since feature level 11.
+        /// Passes requests to this broker's state machines. Replies may overtake each other.
         pub async fn ask_machines(
             &mut self,
             request: impl tonic::IntoStreamingRequest<Message = super::MachineCalls>,
@@ -2600,12 +2554,12 @@ pub mod forwarding_server {
             request: tonic::Request<super::ReadEndsRequest>,
         ) -> impl Future<Output = std::result::Result<tonic::Response<super::ReadEndsReply>, tonic::Status>> + std::marker::Send;
         /// Returns the Raft terms of all replicas on this broker, for a peer that has lost its saved terms and votes.
-        /// UNAVAILABLE while any term is unknown. Since feature level 7.
+        /// UNAVAILABLE while any term is unknown.
         fn read_terms(
             &self,
             request: tonic::Request<super::ReadTermsRequest>,
         ) -> impl Future<Output = std::result::Result<tonic::Response<super::ReadTermsReply>, tonic::Status>> + std::marker::Send;
-        /// Returns the cluster state that a joining broker needs. FAILED_PRECONDITION if it cannot join yet. Since feature level 6.
+        /// Returns the cluster state that a joining broker needs. FAILED_PRECONDITION if it cannot join yet.
         fn describe_members(
             &self,
             request: tonic::Request<super::DescribeMembersRequest>,
@@ -2613,8 +2567,7 @@ pub mod forwarding_server {
             tonic::Response<super::DescribeMembersReply>,
             tonic::Status,
         >> + std::marker::Send;
-        /// Appends to the audit topic, if this broker leads it. UNAVAILABLE if the batch is not known to be committed. Since
-        /// feature level 10.
+        /// Appends to the audit topic, if this broker leads it. UNAVAILABLE if the batch is not known to be committed.
         fn append_audit(
             &self,
             request: tonic::Request<super::AppendAuditRequest>,
@@ -2627,8 +2580,7 @@ pub mod forwarding_server {
             &self,
             request: tonic::Request<super::InspectRequest>,
         ) -> impl Future<Output = std::result::Result<tonic::Response<super::InspectReply>, tonic::Status>> + std::marker::Send;
-        /// Runs a management operation for another broker, which has checked the client's permissions. Brokers that support
-        /// only feature level 16 or lower answer UNIMPLEMENTED.
+        /// Runs a management operation for another broker, which has checked the client's permissions.
         fn run_operation(
             &self,
             request: tonic::Request<super::OperationRequest>,
@@ -2639,7 +2591,7 @@ pub mod forwarding_server {
             >
             + std::marker::Send
             + 'static;
-        /// Passes requests to this broker's state machines. Replies may overtake each other. Since feature level 11.
+        /// Passes requests to this broker's state machines. Replies may overtake each other.
         fn ask_machines(
             &self,
             request: tonic::Request<tonic::Streaming<super::MachineCalls>>,
@@ -2649,8 +2601,7 @@ pub mod forwarding_server {
         >> + std::marker::Send;
     }
     /// Requests that a broker forwards on behalf of a client that it has admitted. The receiver responds from its own state or
-    /// rejects the request; it never forwards it again. A broker of another cluster gets FAILED_PRECONDITION. Needs no feature
-    /// level: older brokers return UNIMPLEMENTED, which callers tolerate.
+    /// rejects the request; it never forwards it again. A broker of another cluster gets FAILED_PRECONDITION.
     #[derive(Debug)]
     pub struct ForwardingServer<T> {
         inner: Arc<T>,

@@ -4,10 +4,10 @@ pub struct ExecuteRequest {
     /// The commands, as RESP arrays.
     #[prost(bytes = "bytes", tag = "1")]
     pub commands: ::prost::bytes::Bytes,
-    /// The numbered database. Since feature level 16.
+    /// The numbered database.
     #[prost(uint32, tag = "2")]
     pub database: u32,
-    /// Replaces `commands` unless the database is 0. An older broker ignores both new fields, and so executes nothing.
+    /// Replaces `commands` unless the database is 0.
     #[prost(bytes = "bytes", tag = "3")]
     pub database_commands: ::prost::bytes::Bytes,
 }
@@ -124,10 +124,10 @@ pub struct Commands {
     /// The slots that the sender expects the region to own. A command without keys runs only if they are right.
     #[prost(message, optional, tag = "4")]
     pub slots: ::core::option::Option<Slots>,
-    /// The memory that the sender has reserved for the replies. Brokers before 0.3.0 send 0, which means no limit, and ignore this field.
+    /// The memory that the sender has reserved for the replies. 0 means no limit.
     #[prost(uint64, tag = "5")]
     pub reserved_bytes: u64,
-    /// The database that each step starts in. This field and the following ones are used from feature level 16.
+    /// The database that each step starts in.
     #[prost(uint32, tag = "6")]
     pub database: u32,
     /// The texts of the scripts that the steps name, sorted by digest.
@@ -139,13 +139,13 @@ pub struct Commands {
     /// Set if the only step is a blocking command whose client will wait.
     #[prost(message, optional, tag = "9")]
     pub waiter: ::core::option::Option<Waiter>,
-    /// A hash of the client's principal, whose shares apply. 0 if ACLs are not enforced, and from brokers before 0.4.0.
+    /// A hash of the client's principal, whose shares apply. 0 if ACLs are not enforced.
     #[prost(fixed64, tag = "10")]
     pub user: u64,
     /// Whether an earlier attempt has shown that the first step is costly.
     #[prost(bool, tag = "11")]
     pub is_costly: bool,
-    /// Set if the client caches values. Since feature level 17.
+    /// Set if the client caches values.
     #[prost(message, optional, tag = "12")]
     pub tracker: ::core::option::Option<Tracker>,
 }

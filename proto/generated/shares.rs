@@ -18,7 +18,6 @@ pub mod call {
         Inspect(super::Inspect),
         #[prost(message, tag = "4")]
         DeadLetters(super::DeadLetters),
-        /// Since feature level 16.
         #[prost(message, tag = "5")]
         Pause(super::Pause),
     }
@@ -58,7 +57,6 @@ pub mod request {
         /// Succeeds if the group exists.
         #[prost(message, tag = "11")]
         Find(super::Empty),
-        /// Since feature level 16.
         #[prost(message, tag = "12")]
         CopyStarts(super::CopyStarts),
     }
@@ -210,7 +208,7 @@ pub struct Open {
     /// The start offset, if the group has none yet.
     #[prost(uint64, optional, tag = "3")]
     pub start: ::core::option::Option<u64>,
-    /// The history stamp of the partition's last setback, which the coordinator must know. Since feature level 16.
+    /// The history stamp of the partition's last setback, which the coordinator must know.
     #[prost(uint64, optional, tag = "4")]
     pub setback_stamp: ::core::option::Option<u64>,
 }
@@ -380,7 +378,6 @@ pub struct Member {
     pub client_host: ::prost::alloc::string::String,
     #[prost(uint32, tag = "5")]
     pub session_timeout_ms: u32,
-    /// A coordinator of version 0.2.0 ignores this, and assigns all partitions.
     #[prost(message, optional, tag = "6")]
     pub spread: ::core::option::Option<Spread>,
 }
@@ -414,7 +411,7 @@ pub struct Head {
     pub delayed: u32,
     #[prost(uint32, tag = "8")]
     pub archiving: u32,
-    /// The history stamp at which the offsets are valid. Only the coordinator sets it. Since feature level 16.
+    /// The history stamp at which the offsets are valid. Only the coordinator sets it.
     #[prost(uint64, optional, tag = "15")]
     pub stamp: ::core::option::Option<u64>,
 }

@@ -103,7 +103,7 @@ impl Admin {
     }
 
     /// Runs an operation on any broker, without a client's checks. The error is [`OperationError::Disabled`] if that
-    /// broker's release cannot be asked for it.
+    /// broker's release lacks the operation.
     pub(crate) fn run_on<'a>(
         &'a self,
         node: NodeId,

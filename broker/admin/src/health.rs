@@ -27,7 +27,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
-use tonic::Code;
 
 /// The most pending topic changes that a broker's warnings name.
 const PENDING_CHANGES_LISTED: usize = 10;

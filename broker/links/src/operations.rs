@@ -13,7 +13,7 @@ use raftline_proto::ids::Offset;
 use raftline_proto::link_api as api;
 use raftline_proto::links::{Cutover, LinkRecord};
 use raftline_proto::ordering::CollectOrdered;
-use raftline_shard::image::{MetadataImage, TopicImage};
+use raftline_shard::image::TopicImage;
 use raftline_shard::limits::LINK_COMMAND_TOPICS_MAX;
 use raftline_shard::types::{LinkAction, Resumption};
 use std::collections::BTreeMap;

@@ -326,8 +326,7 @@ impl Replica {
         let may_send = |partition: &mut Partition| {
             partition.may_send(to, from, &mut Context::new(&mut self.group, turn))
         };
-        if !self.kind.partition_mut().is_none_or(may_send)
-            || self.group.ships(to, from, compacted, turn)
+        if !self.kind.partition_mut().is_none_or(may_send) || self.group.ships(to, from, compacted)
         {
             None
         } else if self.is_paced(to) {

@@ -7,7 +7,6 @@ use crate::record::TopicPartition;
 use crate::session::Session;
 use crate::start_at::StartAt;
 use crate::wire::Convert;
-use futures_util::TryFutureExt;
 use raftline_proto::api;
 use raftline_proto::ids::{Offset, PartitionIndex};
 use raftline_proto::limits::MESSAGE_BYTES_MAX;

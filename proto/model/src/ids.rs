@@ -244,7 +244,7 @@ pub struct Membership {
     /// with every reassignment, so it never decreases.
     pub assignment_epoch: u64,
     /// The witnesses: nodes that, while they are members, store no records and never lead. Sorted, and at most
-    /// `VOTERS_MAX`. Requires feature level 7.
+    /// `VOTERS_MAX`.
     pub witnesses: alloc::vec::Vec<NodeId>,
 }
 

@@ -134,11 +134,9 @@ impl Broker {
         self.launch("", "error", more);
     }
 
-    /// Restarts the broker with its data and extra flags, captures its warnings for [`Broker::log`], and waits until it
-    /// is healthy.
-    pub fn start_again_with_log(&mut self, more: &[&str]) {
+    /// Works like [`Broker::start_no_wait`], and captures the warnings for [`Broker::log`].
+    pub fn start_no_wait_with_log(&mut self, more: &[&str]) {
         self.launch("", "warn", more);
-        self.wait_until_healthy();
     }
 
     /// Restarts the broker with its data, with SASL and ACLs enabled. Does not wait.

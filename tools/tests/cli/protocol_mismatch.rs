@@ -2,6 +2,7 @@
 //! once, with a message that names both ports. Also tests that requests for unsupported features are logged.
 
 use crate::common::{Broker, cli_command, error_message};
+use crate::released_data::clusters::OldCluster;
 use crate::wording::{assert_wording, sentence_with, without_numbers};
 use raftline_tests::event;
 use std::io::{Read, Write};
@@ -104,18 +105,12 @@ fn short(text: &str) -> Vec<u8> {
     .concat()
 }
 
-/// The broker's log must explain that the feature level is too low for transactions, because a transactional client
+/// The broker's log must explain that an old topic has the name which transactions need, because a transactional client
 /// may show its user only an error code.
 #[test]
 fn clients_that_request_transactions_are_named_in_the_log() {
-    let mut broker = Broker::unstarted();
-
-    let older_data =
-        flate2::read::GzDecoder::new(&include_bytes!("../released/0887b714.tar.gz")[..]);
-    tar::Archive::new(older_data)
-        .unpack(broker.data())
-        .expect("it is intact");
-    broker.start_again_with_log(&["--adopt-copy", "--shards", "2"]);
+    let cluster = OldCluster::start("0887b714", 10);
+    let broker = cluster.first();
 
     broker.assert_fails(
         &["transaction", "describe", "x"],
@@ -146,7 +141,7 @@ fn clients_that_request_transactions_are_named_in_the_log() {
     for line in log.lines() {
         if line.contains(&event("transactional_producer_rejected")) {
             let reason = without_numbers(&sentence_with(line, "WARN"));
-            assert_wording("transactions below their feature level", &reason);
+            assert_wording("transactions without their topic", &reason);
         }
     }
 

@@ -1,6 +1,7 @@
 //! Tests that data directories written by earlier releases open without data loss. The script `released/make` creates
 //! the fixtures and lists their contents.
 
+pub mod clusters;
 mod level_16;
 mod level_17;
 mod sarama_batches;
@@ -9,6 +10,7 @@ use crate::common::{Broker, cli_command, eventually_contains};
 use crate::tables::redis::exchange;
 use raftline_storage::{Overlay, RealDisk};
 use raftline_wait::eventually;
+use serde_json::Value;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
@@ -22,6 +24,9 @@ const FLAGS: [&str; 5] = [
     "--backup-retention-ms=36500d",
 ];
 
+/// The flag that converts a fixture from before feature level 17.
+const UPGRADE: &str = "--upgrade-data";
+
 fn unpack(release: &str, into: &Path) {
     let archive =
         Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/released/{release}.tar.gz"));
@@ -31,15 +36,15 @@ fn unpack(release: &str, into: &Path) {
         .expect("it is intact");
 }
 
-/// Starts a broker on a release's fixture, at that release's feature level.
+/// Starts a broker on a release's fixture, and converts it to feature level 17.
 pub fn start_on(release: &str, more: &[&str]) -> Broker {
     let mut broker = Broker::unstarted();
     unpack(release, broker.data());
-    broker.start_again(&[&FLAGS[..], &["--shards", "2"], more].concat());
+    broker.start_again(&[&FLAGS[..], &[UPGRADE, "--shards", "2"], more].concat());
     broker
 }
 
-/// Starts a broker on a release's fixture, and runs `check`. Then raises the feature level, restarts the broker, and
+/// Starts a broker on a release's fixture, and runs `check`. Then finalizes the upgrade, restarts the broker, and
 /// runs `check` again.
 fn opens_whole(release: &str, check: impl Fn(&Broker)) -> Broker {
     let mut broker = start_on(release, &[]);
@@ -294,34 +299,74 @@ fn the_directory_of_feature_level_15_has_entries_only_in_its_journals() {
 }
 
 #[test]
-fn a_directory_of_the_first_release_is_left_alone_while_peers_run_that_release() {
-    // That release answers UNIMPLEMENTED to the service that later brokers ask each other by.
-    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
-    let listener = runtime
-        .block_on(tokio::net::TcpListener::bind("127.0.0.1:0"))
-        .expect("a port");
-    let old_peer = listener.local_addr().expect("bound");
-    let server = tonic::transport::Server::builder().add_routes(tonic::service::Routes::default());
-    runtime
-        .spawn(server.serve_with_incoming(tonic::transport::server::TcpIncoming::from(listener)));
+fn an_old_directory_stays_unchanged_without_the_flag() {
+    for (release, level) in [
+        ("b2ea973", 1),
+        ("0887b714", 10),
+        ("35f1a8a0", 15),
+        ("afb9fc2e", 16),
+    ] {
+        let broker = Broker::unstarted();
+        unpack(release, broker.data());
+        let before = contents(broker.data());
 
+        for flags in [&FLAGS[..], &["--check"]] {
+            let refusal = broker.refuses_to_start_with(flags);
+            assert!(refusal.contains(&format!("level {level},")), "{refusal}");
+
+            let finalize = refusal.find("cluster upgrade finalize").expect(&refusal);
+            assert!(Some(finalize) < refusal.find(UPGRADE), "{refusal}");
+        }
+        assert!(contents(broker.data()) == before, "{release} was changed");
+    }
+}
+
+#[test]
+fn a_directory_of_the_first_release_needs_all_its_peers() {
     let broker = Broker::unstarted();
-    unpack("b2ea973", broker.data());
-
+    unpack("b2ea973-cluster", broker.data());
     let before = contents(broker.data());
-    let refusal = broker.refuses_to_start_with(&[
-        &format!("--peer=1={}", broker.address),
-        &format!("--peer=2={old_peer}"),
-    ]);
-    assert!(
-        refusal.contains(&format!("broker 2 at {old_peer}"))
-            && refusal.contains("stop all brokers"),
-        "{refusal}"
-    );
+
+    let refusal = broker.refuses_to_start_with(&[UPGRADE]);
+    assert!(refusal.contains("no address for broker 2"), "{refusal}");
     assert!(
         contents(broker.data()) == before,
         "the directory was changed"
     );
+}
+
+#[test]
+fn an_identity_file_that_lags_its_metadata_needs_no_flag() {
+    let mut broker = Broker::unstarted();
+    unpack("afb9fc2e", broker.data());
+    let identity = broker.data().join("data/identity");
+    let outdated = std::fs::read(&identity).unwrap();
+
+    broker.start_again(&[&FLAGS[..], &[UPGRADE]].concat());
+    wait_for_level(&broker, 17);
+    broker.kill();
+
+    std::fs::write(&identity, outdated).unwrap();
+    broker.start_again(&FLAGS);
+    has_topics_and_groups(&broker);
+}
+
+#[test]
+fn a_topic_that_follows_a_recovery_at_feature_level_15_keeps_its_records() {
+    opens_whole("35f1a8a0-recovered", |broker| {
+        let values = broker.text(&["consume", "later", "--until-end"], b"");
+        assert_eq!(values, "kept\n");
+    });
+}
+
+fn wait_for_level(broker: &Broker, level: u32) {
+    eventually("the feature level", || {
+        let output = broker.run(&["cluster", "upgrade", "status", "-o", "json"], b"");
+        let status: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
+        (status["feature_level"] == level)
+            .then_some(())
+            .ok_or(output)
+    });
 }
 
 fn contents(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {

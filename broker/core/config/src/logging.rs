@@ -30,7 +30,7 @@ pub fn filter(text: &str) -> Option<Targets> {
         .all(|part| is_level(part) || part.contains(['=', ':', '_']));
 
     // Rejoin the trimmed parts, because the library treats a space as part of a module name.
-    parts.join(",").parse().ok().filter(|_| clear).as_ref()
+    parts.join(",").parse().ok().filter(|_| clear)
 }
 
 /// Returns the most verbose level that the filter enables for any module.

@@ -610,13 +610,14 @@ fn the_peers_of_a_directory_of_the_first_release_are_known_until_it_is_converted
         crc32fast::hash(body.as_bytes())
     );
     std::fs::write(directory.path().join(file::NAME), text).unwrap();
-    assert_eq!(
-        first_release_peers(directory.path()),
-        Some([NodeId(3)].into())
-    );
 
-    drop(claim(directory.path()).unwrap());
-    assert_eq!(first_release_peers(directory.path()), None);
+    let old = old_formats::OldIdentity::read(directory.path()).unwrap();
+    assert_eq!(old.feature_level, 1);
+    assert_eq!(old.unlisted_founders, [NodeId(3)].into());
+
+    let converted = claim(directory.path()).unwrap();
+    assert_eq!(converted.feature_level(), FEATURE_LEVEL_MIN);
+    assert!(old_formats::OldIdentity::read(directory.path()).is_none());
 }
 
 #[test]

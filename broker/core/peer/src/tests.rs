@@ -478,7 +478,7 @@ async fn an_oversized_frame_is_refused_with_a_message() {
         .shared
         .local
         .hello(NodeId(1));
-    let mut caller = Caller::call(&addresses, Frame::Hello(hello)).await;
+    let mut caller = Caller::call(&addresses, hello).await;
     assert!(matches!(caller.verdict().await, Verdict::Welcome(_)));
 
     tokio::io::AsyncWriteExt::write_all(&mut caller.writer, &[0xff; 4])

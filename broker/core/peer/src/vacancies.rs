@@ -13,8 +13,7 @@ use raftline_config::security::PeerProtocol;
 use raftline_engine::view::NodeView;
 use raftline_proto::ids::{Incarnation, NodeId};
 use raftline_proto::ordering::CollectOrdered;
-use raftline_proto::peer::peer_frame::Frame;
-use raftline_proto::peer::{Hello, PeerFrame};
+use raftline_proto::peer::Hello;
 use raftline_shard::image::MetadataImage;
 use std::collections::{BTreeMap, HashMap};
 use std::future::poll_fn;
@@ -121,9 +120,7 @@ impl SharedPeers {
             ..self.local.hello(node)
         };
         let mut buffer = SendBuffer::with_preface(ConnectionClass::Control);
-        buffer.push_frame(PeerFrame {
-            frame: Some(Frame::Hello(hello)),
-        });
+        buffer.push_hello(hello);
         poll_fn(|context| buffer.poll_write(&mut socket, context))
             .await
             .ok()?;

@@ -1,6 +1,6 @@
 //! State machines that earlier releases stored keep their state. `tools/tests/released/make` creates the fixtures.
 
-use raftline_embed::{Consistency, EntryInfo, Node, Snapshot, StateMachine};
+use raftline_embed::{Consistency, EntryInfo, Node, NodeError, Snapshot, StateMachine};
 use std::io::{self, Read};
 use std::path::Path;
 use std::process::Command;
@@ -62,7 +62,21 @@ async fn a_machine_of_feature_level_16_keeps_its_state() {
 
 #[tokio::test]
 async fn a_machine_of_feature_level_17_keeps_its_state() {
-    keeps_its_state("e586279a").await;
+    keeps_its_state("e586279a-cluster").await;
+}
+
+#[tokio::test]
+async fn old_data_is_refused_with_the_option_that_converts_it() {
+    let fixture = unpack("afb9fc2e");
+    let builder = Node::builder(1, fixture.path().join("library"));
+
+    let Err(NodeError::DataDirectory(message)) = builder.start().await else {
+        panic!("the directory was not refused")
+    };
+    assert!(
+        message.contains(r#".option("upgrade-data", true)"#),
+        "{message}"
+    );
 }
 
 async fn keeps_its_state(release: &str) {
@@ -70,7 +84,9 @@ async fn keeps_its_state(release: &str) {
 
     // The fixture has a snapshot and later commands. The second start also replays a command of this version.
     for expected in [5050_i64, 5051] {
-        let builder = Node::builder(1, fixture.path().join("library")).option("adopt-copy", true);
+        let builder = Node::builder(1, fixture.path().join("library"))
+            .option("adopt-copy", true)
+            .option("upgrade-data", true);
         let node = builder.machine::<Counter>().start().await.unwrap();
         let counter = node.open::<Counter>("visits").await.unwrap();
 

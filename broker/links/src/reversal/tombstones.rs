@@ -7,7 +7,7 @@ use crate::limits::{CUTOVER_CHECK_TIMEOUT, NAMES_AT_ONCE};
 use crate::problems::{Problems, warning};
 use raftline_kafka_client::Source;
 use raftline_proto::link_api::LinkedTopic;
-use raftline_shard::image::{MetadataImage, TopicImage};
+use raftline_shard::image::TopicImage;
 use raftline_shard::topic_configs::Settings;
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -6,9 +6,7 @@ use raftline_proto::ordering::CollectOrdered;
 use raftline_shard::controller::internal_topics::is_internal;
 use raftline_shard::image::TopicImage;
 use raftline_shard::limits::TOPIC_OPTIONS_LEVEL;
-use raftline_shard::topic_configs::defaults::{
-    fallback_name, fallback_of, find_default, topic_key,
-};
+use raftline_shard::topic_configs::defaults::{fallback_name, fallback_of, topic_key};
 use raftline_shard::topic_configs::machines::{SEGMENT_BYTES_DEFAULT, machine_of};
 use raftline_shard::topic_configs::tables::is_table;
 use raftline_shard::topic_configs::{ConfigKey, capped, check_config_name};

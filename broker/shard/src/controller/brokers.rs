@@ -10,7 +10,6 @@ use crate::image::MetadataVoters;
 use crate::limits::METADATA_VOTERS;
 use crate::topic_configs::machines::check_name;
 use crate::types::{ControllerError, ControllerReply, Removal};
-use alloc::collections::BTreeSet;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use alloc::{format, vec};

@@ -11,7 +11,6 @@ use crate::limits::{SCHEMA_CONTEXTS_MAX, SCHEMAS_BYTES_MAX, SUBJECT_VERSIONS_MAX
 use crate::types::{ControllerError, ControllerReply, LimitUnit, SchemaChange};
 use alloc::borrow::ToOwned;
 use alloc::collections::{BTreeMap, BTreeSet};
-use alloc::format;
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;

@@ -7,7 +7,7 @@ use crate::image::TopicImage;
 use crate::limits::{TOPIC_DEFAULT_BYTES_MAX, TOPIC_OPTIONS_LEVEL};
 use crate::topic_configs::defaults::{SYNONYMS, topic_key};
 use crate::topic_configs::options::TopicOptions;
-use crate::topic_configs::{capped, check_config_combination, invalid, tiers};
+use crate::topic_configs::{check_config_combination, invalid, tiers};
 use crate::types::{ConfigFault, ControllerReply};
 use alloc::collections::BTreeMap;
 use alloc::format;

@@ -156,13 +156,7 @@ impl Shipment {
 impl Group {
     /// Returns whether the follower is sent whole segment files, instead of single entries starting at index `from`.
     /// Starts copying the files if the follower may qualify. The log is compacted through `compacted`.
-    pub fn ships<P>(
-        &mut self,
-        to: NodeId,
-        from: Index,
-        compacted: Index,
-        turn: &Turn<'_, P>,
-    ) -> bool {
+    pub fn ships(&mut self, to: NodeId, from: Index, compacted: Index) -> bool {
         let Stage::Open(raft) = &self.stage else {
             return false;
         };

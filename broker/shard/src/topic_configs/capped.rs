@@ -4,7 +4,7 @@
 use super::table::{MAX_MESSAGE_BYTES, MIN_INSYNC_REPLICAS};
 use alloc::collections::BTreeMap;
 use alloc::format;
-use alloc::string::{String, ToString};
+use alloc::string::String;
 use alloc::vec::Vec;
 use raftline_proto::limits::BATCH_BYTES_MAX;
 

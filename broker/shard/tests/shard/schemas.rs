@@ -1,6 +1,5 @@
 //! Tests the controller's planning of schema registry changes.
 
-use expect_test::expect;
 use proptest::prelude::*;
 use raftline_proto::ids::{ClusterId, SchemaId};
 use raftline_proto::metadata::{MetadataRecord, Schema, SchemaReference};

@@ -10,7 +10,6 @@ use crate::support::snapshot::ClusterSnapshot;
 use crate::support::timeouts;
 use crate::transfers::backup::first_upload::FirstUpload;
 use clap::Subcommand;
-use raftline_client::descriptions::NodeStatus;
 use raftline_shard::limits::BACKUP_ALL_TOPICS_LEVEL;
 use serde_json::json;
 use std::process::ExitCode;

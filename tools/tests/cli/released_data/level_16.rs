@@ -1,7 +1,7 @@
 //! The data that feature level 16 added: buckets, backups, links, Redis streams and topic defaults.
 
 use super::{
-    FLAGS, enforces_password_and_acls, has_journaled_records, has_schemas_and_acls,
+    FLAGS, UPGRADE, enforces_password_and_acls, has_journaled_records, has_schemas_and_acls,
     has_share_group, has_tables, has_topics_and_groups, has_transactions, opens_whole, start_on,
     unpack,
 };
@@ -94,7 +94,7 @@ fn has_topic_defaults(broker: &Broker) {
 fn resumes_link(target: &Broker) {
     let mut source = Broker::unstarted();
     std::fs::rename(target.data().join("source"), source.data().join("data")).unwrap();
-    source.start_again(&FLAGS);
+    source.start_again(&[&FLAGS[..], &[UPGRADE]].concat());
     source.ok(&["produce", "linked", "-K", ":"], b"k0:v20\n");
 
     target.ok(
@@ -183,7 +183,7 @@ fn a_backup_of_feature_level_16_restores_a_cluster() {
 }
 
 #[test]
-fn an_option_becomes_a_default_only_after_the_upgrade_is_finalized() {
+fn an_option_is_a_default_before_and_after_the_upgrade_is_finalized() {
     let broker = start_on(RELEASE, &["--default-retention-ms=-1"]);
 
     for (new_topic, is_finalized) in [("before", false), ("after", true)] {
@@ -199,13 +199,30 @@ fn an_option_becomes_a_default_only_after_the_upgrade_is_finalized() {
         for topic in ["defaults", new_topic] {
             let retention = config(&broker, topic, "retention.ms");
             assert_eq!(retention["value"], "-1", "{topic}");
-            assert_eq!(retention["is_default"], is_finalized, "{topic}");
+            assert_eq!(retention["is_default"], true, "{topic}");
         }
     }
 }
 
 #[test]
-fn a_message_limit_above_16_mib_is_stored_only_after_the_upgrade_is_finalized() {
+fn an_old_cluster_does_not_adopt_a_bucket_that_lacks_its_objects() {
+    let empty = tempfile::tempdir().unwrap();
+    let option = format!("--bucket=file://{}", empty.path().display());
+
+    let mut broker = Broker::unstarted();
+    unpack(RELEASE, broker.data());
+    broker.start_no_wait(&[&FLAGS[..], &[UPGRADE, &option]].concat());
+    eventually_contains("lacks objects", || {
+        String::from_utf8(broker.run(&["cluster", "health"], b"").stdout).unwrap()
+    });
+
+    broker.kill();
+    broker.start_again(&FLAGS[1..]);
+    has_tiered_topic(&broker);
+}
+
+#[test]
+fn a_message_limit_above_16_mib_is_stored_in_an_upgraded_cluster() {
     // Unlike the later fixture, this one has no cluster-wide default that would hide the option.
     let broker = start_on("35f1a8a0", &["--default-max-message-bytes=50000000"]);
     let limit = |topic: &str| config(&broker, topic, "max.message.bytes")["value"].clone();
@@ -220,12 +237,7 @@ fn a_message_limit_above_16_mib_is_stored_only_after_the_upgrade_is_finalized() 
     };
 
     broker.ok(&["topic", "create", "before"], b"");
-    assert_eq!(limit("before"), "16777216");
-    assert!(
-        broker
-            .refused(&create("early"), b"")
-            .contains("upgrade finalize")
-    );
+    assert_eq!(limit("before"), "50000000");
 
     broker.ok(&["cluster", "upgrade", "finalize"], b"");
     broker.ok(&["topic", "create", "after"], b"");

@@ -1,14 +1,12 @@
 //! Three brokers of feature level 17, which were killed at the same moment.
 
+use super::clusters::OldCluster;
 use super::level_16::{config, has_link, has_stream, has_tiered_topic, read};
 use super::{
     FLAGS, has_journaled_records, has_schemas_and_acls, has_share_group, has_tables,
-    has_topics_and_groups, has_transactions, unpack,
+    has_topics_and_groups, has_transactions,
 };
 use crate::common::Broker;
-use raftline_wait::eventually;
-
-const RELEASE: &str = "e586279a";
 
 /// Options that would delete every record, if they reached the topics of the fixture.
 const SHORT_RETENTION: [&str; 3] = [
@@ -17,43 +15,9 @@ const SHORT_RETENTION: [&str; 3] = [
     "--cleanup-interval-ms=100",
 ];
 
-fn unpack_brokers() -> [Broker; 3] {
-    let brokers = [(); 3].map(|()| Broker::unstarted());
-    unpack(RELEASE, brokers[0].data());
-
-    for (broker, folder) in brokers[1..].iter().zip(["data-2", "data-3"]) {
-        std::fs::rename(brokers[0].data().join(folder), broker.data().join("data")).unwrap();
-    }
-    brokers
-}
-
-/// Starts the brokers at new addresses, and lets the first one lead the Redis table.
-fn start(brokers: &mut [Broker; 3], flags: &[&str]) {
-    let bucket = brokers[0].data().join("data/bucket");
-    let mut shared = vec![format!("--bucket=file://{}", bucket.display())];
-    for (node, broker) in (1..).zip(brokers.iter()) {
-        shared.push(format!("--peer={node}={}", broker.address));
-    }
-
-    for (node, broker) in (1..).zip(brokers.iter_mut()) {
-        let id = format!("--node-id={node}");
-        let mut all = vec![id.as_str(), "--shards=2"];
-        all.extend(shared.iter().map(String::as_str));
-        broker.start_no_wait(&[&all, flags, &SHORT_RETENTION].concat());
-    }
-
-    for command in [
-        "cluster health",
-        "bucket adopt",
-        "partition transfer redis/0 --to 1",
-        "partition transfer redis/1 --to 1",
-        "partition transfer redis/2 --to 1",
-    ] {
-        eventually(command, || {
-            let output = brokers[0].run(&command.split(' ').collect::<Vec<_>>(), b"");
-            output.status.success().then_some(()).ok_or(output)
-        });
-    }
+fn start(cluster: &mut OldCluster, flags: &[&str]) {
+    cluster.launch_all(&[flags, &SHORT_RETENTION].concat());
+    cluster.wait_until_ready();
 }
 
 fn has_all_data(broker: &Broker) {
@@ -78,20 +42,20 @@ fn has_all_data(broker: &Broker) {
 
 #[test]
 fn a_cluster_of_feature_level_17_opens_whole_and_keeps_its_retention() {
-    let mut brokers = unpack_brokers();
-    start(&mut brokers, &FLAGS);
-    has_all_data(&brokers[0]);
+    let mut cluster = OldCluster::unpack("e586279a", 17);
+    start(&mut cluster, &FLAGS);
+    has_all_data(cluster.first());
 
-    let finalized = brokers[0].json(&["cluster", "upgrade", "finalize"], b"");
+    let finalized = cluster
+        .first()
+        .json(&["cluster", "upgrade", "finalize"], b"");
     assert_eq!(finalized["feature_level"], 18);
-    brokers[0].ok(&["cluster", "snapshot"], b"");
+    cluster.first().ok(&["cluster", "snapshot"], b"");
 
-    for broker in &mut brokers {
-        broker.kill();
-    }
-    start(&mut brokers, &FLAGS[1..]);
-    has_all_data(&brokers[0]);
+    cluster.kill_all();
+    start(&mut cluster, &FLAGS[1..]);
+    has_all_data(cluster.first());
 
-    brokers[0].ok(&["topic", "create", "new"], b"");
-    assert_eq!(config(&brokers[0], "new", "retention.ms")["value"], "1");
+    cluster.first().ok(&["topic", "create", "new"], b"");
+    assert_eq!(config(cluster.first(), "new", "retention.ms")["value"], "1");
 }

@@ -18,7 +18,7 @@ const CUTOFF_MS: u128 = 1_300_000_000_000;
 
 const FREQUENT_CLEANUP: &str = "--cleanup-interval-ms=200";
 
-/// Runs `check` at the release's feature level, and again after an upgrade and a restart.
+/// Runs `check` on the converted fixture, and again after `finalize` and a restart.
 fn before_and_after_upgrade(topic: &str, check: fn(&Broker, &str)) -> Broker {
     let mut broker = start_on(RELEASE, &[FREQUENT_CLEANUP]);
     check(&broker, topic);

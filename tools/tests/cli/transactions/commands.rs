@@ -5,9 +5,7 @@ use crate::released_data::start_on;
 use crate::transactions::{committed, in_time, producer, start, write};
 use crate::wording::{assert_wording, masked, without_numbers};
 use raftline_client::*;
-use raftline_wait::eventually;
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
 use std::io::{Read, Write};
 
 fn words(line: &str) -> Vec<&str> {
@@ -245,43 +243,15 @@ async fn operator_lists_describes_and_aborts_a_transaction() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn transaction_that_a_recovery_at_feature_level_15_lost_is_found_and_aborted() {
-    let broker = start_on("35f1a8a0", &["--default-replication", "1"]);
+    let broker = start_on("35f1a8a0-recovered", &[]);
     let text = |line: &str| broker.text(&words(line), b"");
     let hanging = || broker.json(&words("transaction find-hanging"), b"");
-    text("topic create t --partitions 1");
-    let mut second = Broker::join(&broker, 2);
 
     in_time(async {
         let client = Client::connect([broker.address.clone()], ClientConfig::default())
             .await
             .unwrap();
-        let mut producer = producer(&client, "x").await;
         let place = [TopicPartition::new("t", PartitionIndex(0))];
-        let transaction = producer.begin().await.unwrap();
-        write(&transaction, 0, "hanging").await;
-        transaction
-            .send_offsets("g", &BTreeMap::from([(place[0].clone(), Offset(1))]))
-            .await
-            .unwrap();
-
-        broker.ok(&words("produce t"), b"behind\n");
-        assert_eq!(hanging(), json!([]));
-
-        // This partition stores the id `x`.
-        text("partition move __transaction_state/8 --replicas 2");
-        second.kill();
-        let recovery = eventually("the recovery", || {
-            let output = broker.run(
-                &words("partition recover __transaction_state/8 --empty"),
-                b"accept data loss\n",
-            );
-            output
-                .status
-                .success()
-                .then(|| format!("{output:?}"))
-                .ok_or(output)
-        });
-        assert!(recovery.contains("cluster upgrade finalize"), "{recovery}");
 
         let found = eventually_contains("raftline transaction abort", || {
             let output = broker.run(&words("transaction find-hanging"), b"");

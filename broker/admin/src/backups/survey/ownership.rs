@@ -68,7 +68,6 @@ mod tests {
     use super::super::comparison::tests::answers;
     use super::*;
     use raftline_proto::backups::{BackupState, BucketId};
-    use raftline_proto::ids::NodeId;
 
     const ORIGINAL: Option<Origin> = Some(Origin::Original);
     const COPY: Option<Origin> = Some(Origin::Copy);

@@ -14,7 +14,6 @@ use std::error::Error;
 use std::io;
 use std::sync::Arc;
 use tokio::time::timeout;
-use tonic::Code;
 use tonic::transport::Endpoint;
 
 /// Opens the socket for a Raft connection to a peer.

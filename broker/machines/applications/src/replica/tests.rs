@@ -12,9 +12,7 @@ use crate::record::{Part, PartContent};
 use core::time::Duration;
 use raftline_machines::machine::{Integrity, State};
 use raftline_proto::batch::{Headers, Record};
-use raftline_proto::ids::{PartitionIndex, TopicId};
 use raftline_proto::time::Timestamp;
-use raftline_shard::image::MetadataImage;
 
 /// An application whose state is the concatenation of its commands.
 #[derive(Default)]

@@ -9,6 +9,7 @@ use core::time::Duration;
 use raftline_proto::batch::Record;
 use raftline_proto::ids::{Offset, Term};
 use raftline_proto::time::{Monotonic, Now};
+use raftline_shard::limits::RECOVERY_TERMS;
 
 /// The state machine's progress through the log.
 #[derive(Debug, Default)]

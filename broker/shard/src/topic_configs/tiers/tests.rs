@@ -1,6 +1,6 @@
 use super::*;
+use crate::topic_configs::Settings;
 use crate::topic_configs::links::copied_configs;
-use crate::topic_configs::{CONFIG_KEYS, Settings};
 use alloc::vec::Vec;
 use raftline_proto::ids::TopicId;
 

@@ -3,7 +3,7 @@
 use crate::conversations::world::{N1, N2, N3, World};
 use core::time::Duration;
 use raftline_proto::ids::{GroupId, Incarnation, NodeId};
-use raftline_shard::types::{Assurance, Condition, Event, FetchError, LivenessChange, Reply};
+use raftline_shard::types::{Assurance, Event, FetchError, Reply};
 
 fn barrier(world: &mut World, node: NodeId, group: GroupId) -> Result<Assurance, FetchError> {
     let request = world.ask(node, |request| Event::Barrier {

@@ -1,10 +1,7 @@
 //! Deletions of more keys than one batch can hold tombstones for.
 
 use super::*;
-use raftline_machines::history::LogHistory;
-use raftline_proto::ids::{PartitionIndex, TopicId};
 use raftline_proto::table::WatchPoll;
-use raftline_shard::image::MetadataImage;
 use request_op::Request;
 
 /// With 100 kB each, these keys exceed the limits of one change and of one lease.

@@ -1,9 +1,6 @@
 //! Removals whose tombstones do not fit into one batch. Long names reach that size with few elements.
 
 use super::*;
-use raftline_machines::history::LogHistory;
-use raftline_proto::ids::TopicId;
-use raftline_shard::image::MetadataImage;
 
 /// Replaces `$` with a long key in slot 15495, and `%` with a long text.
 fn long(line: &str) -> String {

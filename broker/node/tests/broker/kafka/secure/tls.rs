@@ -9,7 +9,7 @@ use prost::Message;
 use raftline_proto::access::Permission::Allow;
 use raftline_proto::peer::peer_verdict::Verdict;
 use raftline_proto::peer::{
-    CoordinateRequest, Hello, PeerFrame, PeerVerdict, peer_client::PeerClient, peer_frame::Frame,
+    CoordinateRequest, Hello, PeerFrame, PeerVerdict, peer_client::PeerClient,
 };
 use raftline_security::tls::{Duplex, client_config, connect};
 use raftline_wait::eventually_async;
@@ -181,10 +181,7 @@ async fn introduce_as_node_3(mut stream: Box<dyn Duplex>) -> PeerVerdict {
         cluster_name: "dev".into(),
         ..<_>::default()
     };
-    let head = PeerFrame {
-        frame: Some(Frame::Hello(hello)),
-    }
-    .encode_to_vec();
+    let head = PeerFrame { hello: Some(hello) }.encode_to_vec();
     let sizes = [head.len() + 4, head.len()].map(|size| u32::try_from(size).unwrap().to_le_bytes());
 
     stream
