@@ -1,10 +1,9 @@
 //! Removing a broker from the cluster, and replacing a broker that lost its data directory.
 
 use crate::common::cluster::Cluster;
-use crate::common::{Client, ProduceStream, TEST_TIMEOUT, batch, create, leaders, values};
+use crate::common::{Client, ProduceStream, batch, create, leaders, startup_error, values};
 use expect_test::expect;
-use raftline_broker::server::{self, ServeError};
-use raftline_broker::shutdown::Stop;
+use raftline_broker::server::ServeError;
 use raftline_identity::IdentityError;
 use raftline_proto::api::fetch_request::From;
 use raftline_proto::api::{FetchRequest, MetadataRequest, PartitionInfo, RemoveBrokerRequest};
@@ -73,15 +72,6 @@ async fn brokers(client: &mut Client, count: usize) -> Vec<u32> {
     .await
 }
 
-/// Starts a broker that must be rejected, and returns its error.
-async fn startup_error(cluster: &Cluster, node: usize) -> ServeError {
-    let serving = server::serve(cluster.config(node), Stop::default());
-    tokio::time::timeout(TEST_TIMEOUT, serving)
-        .await
-        .unwrap()
-        .unwrap_err()
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn broker_that_lost_its_data_directory_rejoins_with_an_empty_one() {
     let directory = tempfile::tempdir().unwrap();
@@ -100,7 +90,7 @@ async fn broker_that_lost_its_data_directory_rejoins_with_an_empty_one() {
 
     let lost = directory.path().join("lost");
     std::fs::rename(&cluster.directories[2], &lost).unwrap();
-    let told = startup_error(&cluster, 3).await.to_string();
+    let told = startup_error(cluster.config(3)).await.to_string();
     assert!(told.contains("cluster replace 3"), "{told}");
 
     // Retry until the broker is known to be down.
@@ -149,7 +139,7 @@ async fn broker_that_lost_its_data_directory_rejoins_with_an_empty_one() {
     std::fs::rename(&lost, &cluster.directories[2]).unwrap();
 
     for _ in 0..2 {
-        let error = startup_error(&cluster, 3).await;
+        let error = startup_error(cluster.config(3)).await;
         assert!(
             matches!(
                 error,

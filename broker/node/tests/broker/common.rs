@@ -55,8 +55,8 @@ pub fn configured(args: &[&str]) -> Config {
     }
 }
 
-/// Starts a single broker on ephemeral ports.
-pub async fn start_single_broker(directory: &Path, more: &[&str]) -> RunningBroker {
+/// Returns the configuration of a single broker on ephemeral ports.
+pub fn single_broker_config(directory: &Path, more: &[&str]) -> Config {
     let data_dir = directory.to_str().unwrap();
     let own = [
         "--dev",
@@ -71,7 +71,20 @@ pub async fn start_single_broker(directory: &Path, more: &[&str]) -> RunningBrok
     ];
     let args = [&own, more].concat();
 
-    RunningBroker::start(configured(&args)).await
+    configured(&args)
+}
+
+/// Starts a single broker on ephemeral ports.
+pub async fn start_single_broker(directory: &Path, more: &[&str]) -> RunningBroker {
+    RunningBroker::start(single_broker_config(directory, more)).await
+}
+
+/// Starts a broker that must be rejected, and returns its error.
+pub async fn startup_error(config: Config) -> ServeError {
+    tokio::time::timeout(TEST_TIMEOUT, server::serve(config, Stop::default()))
+        .await
+        .expect("the broker ends")
+        .unwrap_err()
 }
 
 impl RunningBroker {

@@ -2,7 +2,9 @@
 
 use crate::common::cluster::Cluster;
 use crate::common::http::{HttpClient, HttpResponse};
-use crate::common::{ANY, RunningBroker, configured, create, start_single_broker};
+use crate::common::{
+    ANY, RunningBroker, configured, create, single_broker_config, start_single_broker,
+};
 use expect_test::expect;
 use raftline_broker::gate::{Denied, Gate, RequestContext};
 use raftline_broker::shutdown::Stop;
@@ -169,19 +171,8 @@ impl Gate for StopOnHealthCheck {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stopping_broker_is_not_ready() {
     let directory = tempfile::tempdir().unwrap();
-    let data_dir = directory.path().to_str().unwrap();
     let gate = Arc::new(StopOnHealthCheck::default());
-    let config = configured(&[
-        "--dev",
-        "--data-dir",
-        data_dir,
-        "--grpc",
-        ANY,
-        "--kafka",
-        ANY,
-        "--http",
-        ANY,
-    ]);
+    let config = single_broker_config(directory.path(), &[]);
     let broker = RunningBroker::start_with_gate(Arc::clone(&gate) as Arc<dyn Gate>, config).await;
 
     gate.0.set(broker.stop.clone()).unwrap();

@@ -2,14 +2,12 @@
 
 use crate::common::cluster::Cluster;
 use crate::common::{
-    ANY, Client, ProduceStream, RunningBroker, TEST_TIMEOUT, batch, configured, create, leaders,
-    start_single_broker, values,
+    ANY, Client, ProduceStream, RunningBroker, batch, configured, create, leaders,
+    start_single_broker, startup_error, values,
 };
 use expect_test::expect;
 use raftline_broker::config::Config;
 use raftline_broker::free_addresses::free_addresses;
-use raftline_broker::server;
-use raftline_broker::shutdown::Stop;
 use raftline_identity::ClusterMismatch;
 use raftline_proto::api::fetch_request::From;
 use raftline_proto::api::{
@@ -300,10 +298,7 @@ async fn join_with_the_wrong_cluster_name_or_a_used_node_id_is_rejected() {
             cluster,
             &[&first.address],
         );
-        let ended = tokio::time::timeout(TEST_TIMEOUT, server::serve(config, Stop::default()))
-            .await
-            .unwrap();
-        let refused = ended.unwrap_err().to_string();
+        let refused = startup_error(config).await.to_string();
         assert!(refused.contains(told), "{refused}");
     }
 

@@ -2,7 +2,7 @@
 
 use crate::common::cluster::Cluster;
 use crate::common::http::HttpClient;
-use crate::common::{ANY, RunningBroker, configured, create, start_single_broker};
+use crate::common::{ANY, RunningBroker, create, single_broker_config, start_single_broker};
 use raftline_broker::gate::{Denied, Gate, RequestContext};
 use raftline_proto::api::{Acl, AlterAclsRequest, MetadataRequest};
 use raftline_wait::eventually_async;
@@ -711,19 +711,8 @@ impl Gate for DenyHttp {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn gate_denial_returns_403_on_every_route() {
     let directory = tempfile::tempdir().unwrap();
-    let data_dir = directory.path().to_str().unwrap();
     let gate = Arc::new(DenyHttp::default());
-    let config = configured(&[
-        "--dev",
-        "--data-dir",
-        data_dir,
-        "--grpc",
-        ANY,
-        "--kafka",
-        ANY,
-        "--http",
-        ANY,
-    ]);
+    let config = single_broker_config(directory.path(), &[]);
     let broker = RunningBroker::start_with_gate(Arc::clone(&gate) as Arc<dyn Gate>, config).await;
     let http = broker.http.clone().unwrap();
 

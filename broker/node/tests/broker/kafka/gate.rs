@@ -1,7 +1,7 @@
 //! Tests that every request of every API passes `Gate`, the hook with which an embedding program can deny requests. A
 //! hook that denies all requests blocks everything, and each client gets an error in its own protocol.
 
-use crate::common::{ANY, ProduceStream, RunningBroker, batch, configured, create, values};
+use crate::common::{ProduceStream, RunningBroker, batch, create, single_broker_config, values};
 use crate::kafka::client::{Connection, fetch, kafka_address, name, produce};
 use crate::kafka::samples::samples;
 use expect_test::expect;
@@ -66,22 +66,10 @@ impl DenyAll {
 }
 
 async fn start_denying_all(directory: &std::path::Path) -> (Arc<DenyAll>, RunningBroker) {
-    let data_dir = directory.to_str().unwrap();
-    let args = [
-        "--dev",
-        "--data-dir",
-        data_dir,
-        "--grpc",
-        ANY,
-        "--kafka",
-        ANY,
-        "--http",
-        ANY,
-    ];
+    let config = single_broker_config(directory, &[]);
 
     let gate = Arc::new(DenyAll::default());
-    let running =
-        RunningBroker::start_with_gate(Arc::<DenyAll>::clone(&gate), configured(&args)).await;
+    let running = RunningBroker::start_with_gate(Arc::<DenyAll>::clone(&gate), config).await;
     (gate, running)
 }
 
@@ -299,21 +287,10 @@ const ALLOWED: usize = 3;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_message_of_a_stream_passes_the_gate() {
     let directory = tempfile::tempdir().unwrap();
-    let args = [
-        "--dev",
-        "--data-dir",
-        directory.path().to_str().unwrap(),
-        "--grpc",
-        ANY,
-        "--kafka",
-        ANY,
-        "--http",
-        ANY,
-    ];
+    let config = single_broker_config(directory.path(), &[]);
 
     let gate = Arc::new(Revoking::default());
-    let mut running =
-        RunningBroker::start_with_gate(Arc::<Revoking>::clone(&gate), configured(&args)).await;
+    let mut running = RunningBroker::start_with_gate(Arc::<Revoking>::clone(&gate), config).await;
     let client = &mut running.client;
     create(client, "t", 1, &[]).await;
 
@@ -369,19 +346,8 @@ impl Gate for Slow {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn responses_report_the_gates_throttle_time() {
     let directory = tempfile::tempdir().unwrap();
-    let data_dir = directory.path().to_str().unwrap();
-    let args = [
-        "--dev",
-        "--data-dir",
-        data_dir,
-        "--grpc",
-        ANY,
-        "--kafka",
-        ANY,
-        "--http",
-        ANY,
-    ];
-    let running = RunningBroker::start_with_gate(Arc::new(Slow), configured(&args)).await;
+    let config = single_broker_config(directory.path(), &[]);
+    let running = RunningBroker::start_with_gate(Arc::new(Slow), config).await;
     let mut connection = Connection::open(&kafka_address(directory.path())).await;
     let told = [
         connection
@@ -422,19 +388,8 @@ impl Gate for ReadOnly {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn read_only_client_cannot_auto_create_a_topic() {
     let directory = tempfile::tempdir().unwrap();
-    let data_dir = directory.path().to_str().unwrap();
-    let args = [
-        "--dev",
-        "--data-dir",
-        data_dir,
-        "--grpc",
-        ANY,
-        "--kafka",
-        ANY,
-        "--http",
-        ANY,
-    ];
-    let mut running = RunningBroker::start_with_gate(Arc::new(ReadOnly), configured(&args)).await;
+    let config = single_broker_config(directory.path(), &[]);
+    let mut running = RunningBroker::start_with_gate(Arc::new(ReadOnly), config).await;
     let mut connection = Connection::open(&kafka_address(directory.path())).await;
     let topic = MetadataRequestTopic::default().with_name(Some(name("t")));
     let request = MetadataRequest::default().with_topics(Some(vec![topic]));
