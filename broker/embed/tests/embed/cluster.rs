@@ -1,22 +1,17 @@
 //! Three nodes that run [`Ledger`]. Its faults affect only the group [`GROUP`].
 
 use crate::ledger::{Faults, Ledger};
-use futures_util::future::join_all;
-use raftline_broker::free_addresses::free_addresses;
+use crate::nodes::Nodes;
 use raftline_embed::client::{Offset, PartitionIndex, StartAt, TopicPartition};
 use raftline_embed::{Consistency, Group, GroupOptions, Node, NodeBuilder};
 use raftline_wait::eventually_async;
-use std::collections::BTreeMap;
 use std::sync::Arc;
-use tempfile::TempDir;
 
 pub const GROUP: &str = "books";
 
 pub struct Cluster {
-    nodes: BTreeMap<u32, Node>,
-    addresses: Vec<String>,
+    pub nodes: Nodes,
     faults: [Arc<Faults>; 3],
-    directory: TempDir,
 }
 
 impl Cluster {
@@ -25,44 +20,21 @@ impl Cluster {
     }
 
     pub async fn start_with(adjust: impl Fn(u32, NodeBuilder) -> NodeBuilder) -> Self {
-        let mut cluster = Self {
-            nodes: BTreeMap::new(),
-            addresses: free_addresses(3).unwrap(),
-            faults: <_>::default(),
-            directory: TempDir::new().unwrap(),
-        };
+        let faults: [Arc<Faults>; 3] = <_>::default();
+        let mut nodes = Nodes::unstarted(faults.len());
 
-        let starts = (1..=3).map(|id| adjust(id, cluster.builder(id)).start());
-        for node in join_all(starts).await {
-            cluster.add(node.unwrap());
-        }
-
-        cluster
-    }
-
-    /// Returns a builder without any machine.
-    pub fn bare_builder(&self, id: u32) -> NodeBuilder {
-        Node::builder(id, self.directory.path().join(id.to_string()))
-            .peers((1..).zip(self.addresses.clone()))
+        nodes
+            .start_all(|id, builder| adjust(id, with_ledger(builder, &faults[id as usize - 1])))
+            .await;
+        Self { nodes, faults }
     }
 
     pub fn builder(&self, id: u32) -> NodeBuilder {
-        let faults = Arc::clone(self.faults(id));
-
-        self.bare_builder(id).machine_with(move |replica| {
-            Ok(match replica.group() {
-                GROUP => Ledger::new(Arc::clone(&faults)),
-                _ => Ledger::default(),
-            })
-        })
-    }
-
-    pub fn add(&mut self, node: Node) {
-        self.nodes.insert(node.id(), node);
+        with_ledger(self.nodes.builder(id), self.faults(id))
     }
 
     pub fn node(&self, id: u32) -> &Node {
-        &self.nodes[&id]
+        self.nodes.node(id)
     }
 
     pub fn faults(&self, id: u32) -> &Arc<Faults> {
@@ -118,18 +90,27 @@ impl Cluster {
     }
 
     pub async fn stop(&mut self, id: u32) {
-        self.nodes.remove(&id).unwrap().shutdown().await.unwrap();
+        self.nodes.stop(id).await;
     }
 
     pub async fn resume(&mut self, id: u32) {
         let node = self.builder(id).start().await.unwrap();
-        self.add(node);
+        self.nodes.add(node);
     }
 
     /// Stops all nodes before their directory is deleted.
-    pub async fn finish(self) {
-        for stopped in join_all(self.nodes.into_values().map(Node::shutdown)).await {
-            stopped.unwrap();
-        }
+    pub async fn finish(mut self) {
+        self.nodes.stop_all().await;
     }
+}
+
+fn with_ledger(builder: NodeBuilder, faults: &Arc<Faults>) -> NodeBuilder {
+    let faults = Arc::clone(faults);
+
+    builder.machine_with(move |replica| {
+        Ok(match replica.group() {
+            GROUP => Ledger::new(Arc::clone(&faults)),
+            _ => Ledger::default(),
+        })
+    })
 }

@@ -106,8 +106,8 @@ async fn a_failed_restore_or_a_missing_machine_stops_one_replica() {
     cluster.wait_for_stopped_groups(1, &[GROUP]).await;
 
     cluster.stop(2).await;
-    let bare = cluster.bare_builder(2).start().await.unwrap();
-    cluster.add(bare);
+    let bare = cluster.nodes.builder(2).start().await.unwrap();
+    cluster.nodes.add(bare);
     cluster.wait_for_stopped_groups(2, &[GROUP]).await;
 
     // Both stopped replicas still vote, and forward requests.

@@ -7,6 +7,7 @@ mod commands;
 mod failures;
 mod guest;
 mod ledger;
+mod nodes;
 mod operations;
 mod persistence;
 mod released_data;

@@ -191,12 +191,13 @@ async fn a_node_can_replace_another_as_soon_as_it_has_started() {
     cluster.stop(3).await;
 
     let joined = cluster
-        .bare_builder(4)
+        .nodes
+        .builder(4)
         .machine::<Ledger>()
         .start()
         .await
         .unwrap();
-    cluster.add(joined);
+    cluster.nodes.add(joined);
     group.set_replicas([1, 2, 4]).await.unwrap();
     assert_eq!(cluster.count(4).await, 1);
 
@@ -251,7 +252,7 @@ async fn a_node_that_restarts_long_before_the_others_does_not_open_a_deleted_gro
     let group = opening.await.unwrap();
     assert_eq!(group.propose("new".to_owned()).await, Ok(1));
 
-    cluster.add(node);
+    cluster.nodes.add(node);
     cluster.finish().await;
 }
 

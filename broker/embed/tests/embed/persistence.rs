@@ -1,7 +1,6 @@
 //! Machines that keep their directory across restarts.
 
-use futures_util::future::join_all;
-use raftline_broker::free_addresses::free_addresses;
+use crate::nodes::Nodes;
 use raftline_embed::{
     Consistency, EntryInfo, Group, Node, NodeBuilder, PersistentMachine, Snapshot, StateMachine,
 };
@@ -91,13 +90,14 @@ impl PersistentMachine for Sum {
     }
 }
 
-fn builder(id: u32, directory: &Path, is_corrupt: Arc<AtomicBool>) -> NodeBuilder {
-    Node::builder(id, directory)
+fn with_sum(builder: NodeBuilder, is_corrupt: Arc<AtomicBool>) -> NodeBuilder {
+    builder
         .persistent_machine(move |replica| Sum::open(replica.directory()?, Arc::clone(&is_corrupt)))
 }
 
 async fn start(directory: &Path) -> (Node, Group<Sum>) {
-    let node = builder(1, directory, Arc::default()).start().await.unwrap();
+    let builder = with_sum(Node::builder(1, directory), Arc::default());
+    let node = builder.start().await.unwrap();
     let group = node.open_or_create("total").await.unwrap();
 
     (node, group)
@@ -198,22 +198,13 @@ async fn a_recreated_group_starts_empty_and_the_old_directory_is_deleted() {
 
 #[tokio::test]
 async fn a_replica_that_finds_damage_is_rebuilt_and_one_that_moves_is_deleted() {
-    let directory = tempfile::tempdir().unwrap();
-    let path = |id: u32| directory.path().join(id.to_string());
-    let addresses = free_addresses(3).unwrap();
     let switches: [Arc<AtomicBool>; 3] = <_>::default();
+    let mut nodes = Nodes::unstarted(switches.len());
+    nodes
+        .start_all(|id, builder| with_sum(builder, Arc::clone(&switches[id as usize - 1])))
+        .await;
 
-    let starts = (1..).zip(&switches).map(|(id, switch)| {
-        builder(id, &path(id), Arc::clone(switch))
-            .peers((1..).zip(addresses.clone()))
-            .start()
-    });
-    let nodes: Vec<Node> = join_all(starts)
-        .await
-        .into_iter()
-        .map(Result::unwrap)
-        .collect();
-    let group = nodes[0].open_or_create::<Sum>("total").await.unwrap();
+    let group = nodes.node(1).open_or_create::<Sum>("total").await.unwrap();
     group.propose(5).await.unwrap();
 
     // The leader answers a proposal, so only a query shows that this node's replica has applied it.
@@ -235,12 +226,10 @@ async fn a_replica_that_finds_damage_is_rebuilt_and_one_that_moves_is_deleted() 
 
     group.set_replicas([2, 3]).await.unwrap();
     eventually_async("the deletion", async || {
-        state_directories(&path(1)).is_empty()
+        state_directories(&nodes.data_dir(1)).is_empty()
     })
     .await;
     assert_eq!(value(&group).await, 5);
 
-    for stopped in join_all(nodes.into_iter().map(Node::shutdown)).await {
-        stopped.unwrap();
-    }
+    nodes.stop_all().await;
 }

@@ -1,6 +1,7 @@
 //! A deleted region, a corrupt file, and a full disk.
 
-use crate::cluster::{Cluster, collect, pairs};
+use crate::cluster::{collect, pairs};
+use crate::nodes::Nodes;
 use raftline_range_store::{Error, KeyRange, Options};
 use raftline_wait::eventually_async;
 use std::fs;
@@ -10,7 +11,7 @@ use std::time::Duration;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_deleted_region_is_a_gap_for_its_keys_only() {
-    let mut cluster = Cluster::start(1).await;
+    let mut cluster = Nodes::start(1).await;
     let store = cluster.open("gaps", Options::default()).await.remove(0);
     for key in ["a", "h", "p"] {
         store.put(key, "value").await.unwrap();
@@ -20,7 +21,7 @@ async fn a_deleted_region_is_a_gap_for_its_keys_only() {
 
     // The first region has no parent that could copy its keys again.
     let first = store.regions().await.unwrap().remove(0);
-    let client = cluster.nodes[0].client().await.unwrap();
+    let client = cluster.node(1).client().await.unwrap();
     client.admin().delete_topic(&first.group).await.unwrap();
 
     let gap = Error::Gap {
@@ -51,13 +52,13 @@ async fn a_deleted_region_is_a_gap_for_its_keys_only() {
     let reopened = cluster.open("gaps", Options::default()).await.remove(0);
     assert_eq!(reopened.get("a").await, Err(gap));
 
-    cluster.stop().await;
+    cluster.stop_all().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_flipped_byte_in_a_regions_file_is_never_served() {
     // With a single node, no other replica can answer in place of the corrupt one.
-    let mut cluster = Cluster::start(1).await;
+    let mut cluster = Nodes::start(1).await;
     let store = cluster.open("corrupt", Options::default()).await.remove(0);
     store.put("key", VALUE).await.unwrap();
 
@@ -67,7 +68,7 @@ async fn a_flipped_byte_in_a_regions_file_is_never_served() {
     })
     .await;
     drop(store);
-    cluster.stop().await;
+    cluster.stop_all().await;
 
     let mut bytes = fs::read(&file).unwrap();
     assert!(position_of_value(&bytes).is_some());
@@ -85,14 +86,14 @@ async fn a_flipped_byte_in_a_regions_file_is_never_served() {
     let found = collect(store.scan(KeyRange::all())).await.unwrap();
     assert_eq!(found, pairs(&[("key", VALUE)]));
 
-    cluster.stop().await;
+    cluster.stop_all().await;
 }
 
 /// Only the region's file is on the full disk, so the log still accepts the writes that make the machine fail.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_full_disk_deletes_no_region_file() {
-    let mut cluster = Cluster::start(1).await;
-    cluster.stop().await;
+    let mut cluster = Nodes::start(1).await;
+    cluster.stop_all().await;
     let machines = cluster.data_dir(1).join("machines");
     let Some(mount) = Tmpfs::mount(&machines) else {
         eprintln!("skipped: this user may not mount a tmpfs");
@@ -131,7 +132,7 @@ async fn a_full_disk_deletes_no_region_file() {
         written += 1;
     }
     eventually_async("the region to stop", async || {
-        !cluster.nodes[0].health().stopped_groups.is_empty()
+        !cluster.node(1).health().stopped_groups.is_empty()
     })
     .await;
 
@@ -145,7 +146,7 @@ async fn a_full_disk_deletes_no_region_file() {
     assert!(witness.exists(), "the region was rebuilt");
 
     drop(store);
-    cluster.stop().await;
+    cluster.stop_all().await;
     drop(mount);
 }
 

@@ -1,6 +1,7 @@
 //! Compares random operations with a `BTreeMap`. `RAFTLINE_SEED` repeats a run.
 
-use crate::cluster::{Cluster, Pairs, collect};
+use crate::cluster::{Pairs, collect};
+use crate::nodes::Nodes;
 use raftline_range_store::{Batch, Error, KeyRange, Options, RangeStore};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -17,14 +18,14 @@ async fn all_operations_match_a_model_across_splits_and_a_restart() {
         starts: BTreeSet::from([Vec::new()]),
         random: StdRng::seed_from_u64(seed),
     };
-    let mut cluster = Cluster::start(3).await;
+    let mut cluster = Nodes::start(3).await;
 
     model.run(&cluster).await;
-    cluster.stop().await;
+    cluster.stop_all().await;
 
     cluster.resume().await;
     model.run(&cluster).await;
-    cluster.stop().await;
+    cluster.stop_all().await;
 }
 
 struct Model {
@@ -36,7 +37,7 @@ struct Model {
 
 impl Model {
     /// Uses the nodes in turns, so that most splits outdate the bounds that the next node has cached.
-    async fn run(&mut self, cluster: &Cluster) {
+    async fn run(&mut self, cluster: &Nodes) {
         let stores = cluster.open("model", Options::default()).await;
         self.check_all(&stores).await;
 
