@@ -96,7 +96,7 @@ async fn a_full_disk_deletes_no_region_file() {
     cluster.stop_all().await;
     let machines = cluster.data_dir(1).join("machines");
     let Some(mount) = Tmpfs::mount(&machines) else {
-        eprintln!("skipped: this user may not mount a tmpfs");
+        eprintln!("SKIPPED a_full_disk_deletes_no_region_file: this user may not mount a tmpfs");
         return;
     };
 
