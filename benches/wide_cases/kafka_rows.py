@@ -18,24 +18,20 @@ from wide_cases.rows import Contender, Row, cpu_clock
 
 RATIO_MAX = 1.5
 FLAGS = {"acls": "log", "super-users": "User:ANONYMOUS", "group-consumer-session-timeout-ms": TIMEOUT_MS}
-
-
-class Control(Kafka):  # type: ignore[misc]
-    def settings(self, broker: int) -> dict[str, object]:
-        return dict(super().settings(broker)) | {
-            "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
-            "super.users": "User:ANONYMOUS",
-            "offsets.topic.num.partitions": 16,
-            "share.coordinator.state.topic.num.partitions": 16,
-            "group.initial.rebalance.delay.ms": 0,
-        }
+KAFKA_SETTINGS = {
+    "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+    "super.users": "User:ANONYMOUS",
+    "offsets.topic.num.partitions": 16,
+    "share.coordinator.state.topic.num.partitions": 16,
+    "group.initial.rebalance.delay.ms": 0,
+}
 
 
 def rows() -> Iterator[Row]:
     with contextlib.ExitStack() as stack:
         raftline = stack.enter_context(contextlib.closing(Cluster(**FLAGS)))
         class_path = fetched_class_path(raftline.directory, f"org.apache.kafka:kafka_2.13:{VERSION}")
-        clusters = [raftline, stack.enter_context(contextlib.closing(Control(class_path)))]
+        clusters = [raftline, stack.enter_context(contextlib.closing(Kafka(class_path, settings=KAFKA_SETTINGS)))]
 
         apis = load_apis(class_path)
         servers = [connect(cluster, apis) for cluster in clusters]

@@ -10,8 +10,8 @@ from redis_cluster import (  # type: ignore[import-not-found]
     TABLE,
     Brokers,
     Connection,
-    ControlServer,
     Error,
+    Valkey,
 )
 
 from wide_cases.rows import Contender, Row, cpu_clock, timed
@@ -33,7 +33,7 @@ WORKLOADS = [
 
 
 def rows() -> Iterator[Row]:
-    with contextlib.closing(Brokers()) as raftline, contextlib.closing(ControlServer(*DURABLE)) as valkey:
+    with contextlib.closing(Brokers()) as raftline, contextlib.closing(Valkey(*DURABLE)) as valkey:
         raftline.ok(f"table create {TABLE} --redis")
 
         def prepare(commands: list[list[str]]) -> list[Contender]:

@@ -5,8 +5,7 @@ import pathlib
 import socket
 from collections.abc import Iterator
 
-from harness import checked
-from links import LinkedCluster
+from harness import Cluster, checked
 
 
 class SlowDisks:
@@ -29,13 +28,12 @@ class SlowDisks:
             self.switch.unlink()
 
 
-class DelayedCluster(LinkedCluster):
-    def start_all(self) -> None:
+class DelayedCluster(Cluster):
+    def __init__(self, **options: object) -> None:
+        super().__init__(links=True, start=False, **options)
         self.disks = SlowDisks(self.directory)
-        super().start_all()
-
-    def launcher(self) -> list[str]:
-        return self.disks.launcher
+        self.launcher = self.disks.launcher
+        self.launch()
 
     def connect(self, broker: int) -> socket.socket:
         return socket.create_connection(("127.0.0.1", self.kafka[broker - 1]), timeout=600)

@@ -5,7 +5,7 @@ import pathlib
 import subprocess
 
 from drivers import build_go
-from harness import BROKERS, TARGET, Cluster, wait_for
+from harness import BROKERS, TARGET, Cluster, ServerGroup, wait_for
 from secured import Secured
 
 # The default of --etcd-table.
@@ -51,21 +51,16 @@ class Brokers(Endpoints, Cluster):
 
     name = "Raftline"
 
-    def __init__(self, **flags):
-        super().__init__(**flags)
+    def __init__(self, **options):
+        super().__init__(etcd=True, **options)
         self.wait_until_serving()
-
-    def listeners(self, broker):
-        self.etcd = self.etcd or self._free_ports(self.size)
-        return [*super().listeners(broker), f"--etcd={self.endpoints[broker - 1]}"]
 
 
 class SecuredBrokers(Endpoints, Secured):
     """Three brokers whose etcd listener requires TLS and a login."""
 
-    def listeners(self, broker):
-        self.etcd = self.etcd or self._free_ports(self.size)
-        return [*super().listeners(broker), f"--etcd=sasl+tls://127.0.0.1:{self.etcd[broker - 1]}"]
+    def __init__(self):
+        super().__init__(etcd=True)
 
     @property
     def endpoints(self):
@@ -75,21 +70,19 @@ class SecuredBrokers(Endpoints, Secured):
         return super().etcdctl_command(f"--cacert={self.ca}", *arguments, server=server)
 
 
-class EtcdMembers(Endpoints, Cluster):
-    """A real etcd cluster. It inherits Cluster's port and process handling; the Kafka and CLI methods do not apply."""
+class EtcdMembers(Endpoints, ServerGroup):
+    """A real etcd cluster."""
 
     name = "etcd"
 
     def __init__(self, *flags, size=BROKERS):
-        # Cluster.__init__ is not called, because it would start brokers.
-        self._init_state("etcd", size)
+        super().__init__("etcd", size)
         self.flags = flags
         self.etcd = self._free_ports(size)
         self.peer_urls = [f"http://127.0.0.1:{port}" for port in self._free_ports(size)]
+        self.launch()
 
-        self._close_at_exit()
-        for member in range(1, size + 1):
-            self.start(member)
+    def wait_until_ready(self):
         self.wait_until_serving()
 
     def start(self, broker):

@@ -15,6 +15,7 @@ import shlex
 import shutil
 import signal
 import socket
+import ssl
 import struct
 import subprocess
 import sys
@@ -22,12 +23,30 @@ import tempfile
 import time
 import traceback
 
+from links import Links
+
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 TARGET = pathlib.Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target"))
 BROKERS = 3
+BROKER = pathlib.Path(os.environ.get("RAFTLINED", TARGET / "debug/raftlined"))
 CLI = os.environ.get("RAFTLINE", TARGET / "debug/raftline")
 # librdkafka drops its bootstrap connections once it knows the brokers, and reports the requests that were still on them.
 BOOTSTRAP_DROPPED = "Local: Broker handle destroyed"
+CLIENT_FLAGS = {
+    "auto-create-topics": "true",
+    "default-partitions": "4",
+    # As the clients' own suites have it: no test waits for what a person would not notice.
+    "group-initial-rebalance-delay-ms": "0",
+    "group-min-session-timeout-ms": "1000",
+    "group-consumer-session-timeout-ms": "6000",
+    "group-consumer-heartbeat-interval-ms": "1000",
+}
+SECURITY_FLAGS = {
+    "peer-tls": "required",
+    "acls": "enforce",
+    "super-users": "User:admin",
+    "tls-principal-rules": "RULE:^CN=([^,]*).*$/$1/L,DEFAULT",
+}
 
 
 def wait_for(what, condition, seconds=30):
@@ -52,33 +71,19 @@ def plain_environment():
     return {name: value for name, value in os.environ.items() if not name.startswith("RAFTLINE_")}
 
 
-class Cluster:
-    """`size` brokers. `kill` and `stop` take a broker's number, from 1. With `http`, each has that listener, too. In the
-    value of a flag, `{broker}` stands for its number."""
+def make_certificates(directory, *clients):
+    command = [CLI, "cert", "dev", "--out", directory, "--cluster=clients", "--clients", ",".join(("admin", *clients))]
+    checked("make certificates", command, env=plain_environment())
+    return directory
 
-    def __init__(self, http=False, size=BROKERS, **flags):
-        self._init_state("clients", size)
-        given = pathlib.Path(os.environ.get("RAFTLINED", TARGET / "debug/raftlined"))
-        # A copy: it stays the same binary, whatever is built meanwhile.
-        self.binary = shutil.copy(given, self.directory / "raftlined")
-        self.flags = {
-            "auto-create-topics": "true",
-            "default-partitions": "4",
-            # As the clients' own suites have it: no test waits for what a person would not notice.
-            "group-initial-rebalance-delay-ms": "0",
-            "group-min-session-timeout-ms": "1000",
-            "group-consumer-session-timeout-ms": "6000",
-            "group-consumer-heartbeat-interval-ms": "1000",
-            **flags,
-        }
-        kinds = 3 if http else 2
-        ports = self._free_ports(kinds * size)
-        self.grpc, self.kafka, self.http = (ports[first : first + size] for first in (0, size, 2 * size))
-        self._close_at_exit()
-        self.start_all()
 
-    def _init_state(self, name, size):
-        """Creates the temporary directory, and starts nothing. Subclasses that skip `__init__` call this instead."""
+class ServerGroup:
+    """The processes, ports and logs of `size` servers, which are numbered from 1. Each system has one subclass that starts them.
+
+    The CLI's methods need ports in `grpc`, and the Kafka requests need ports in `kafka`."""
+
+    def __init__(self, name, size):
+        """Creates the temporary directory, and starts nothing."""
         self.size = size
         self.directory = pathlib.Path(tempfile.mkdtemp(prefix=f"raftline-{name}-"))
         self.processes = {}
@@ -86,11 +91,16 @@ class Cluster:
         self.deaths = []
         self.twins = []
 
-    def _close_at_exit(self):
-        """Stops the processes when the script ends, also by a signal. Works only on the main thread."""
+    def start(self, broker):
+        raise NotImplementedError
+
+    def launch(self):
+        """Starts all servers, and stops them when the script ends, also by a signal. Works only on the main thread."""
         atexit.register(self.close)
         for signum in (signal.SIGTERM, signal.SIGHUP):
             signal.signal(signum, lambda *_: sys.exit(1))
+
+        self.start_all()
 
     def _free_ports(self, count):
         """Ports that nobody else gets who looks for them so (broker/node/src/free_addresses.rs): the UDP twin is held. Outgoing
@@ -114,48 +124,11 @@ class Cluster:
     def bootstrap(self):
         return ",".join(f"127.0.0.1:{port}" for port in self.kafka)
 
-    @property
-    def registries(self):
-        return [f"http://127.0.0.1:{port}" for port in self.http]
-
     def data_dir(self, broker):
         return self.directory / f"broker-{broker}"
 
     def log(self, broker):
         return self.directory / f"broker-{broker}.log"
-
-    def peers(self, _broker):
-        """Where a broker reaches the others, and itself."""
-        return enumerate(self.grpc, 1)
-
-    def finding(self, broker):
-        """The flags by which a broker finds the others."""
-        return [f"--peer={peer}=127.0.0.1:{port}" for peer, port in self.peers(broker)]
-
-    def listeners(self, broker):
-        """The flags that say where a broker listens."""
-        doors = {"grpc": self.grpc, "kafka": self.kafka, "http": self.http}
-        return [f"--{door}=127.0.0.1:{ports[broker - 1]}" for door, ports in doors.items() if ports]
-
-    def launcher(self):
-        """The command that a broker is run by, if any."""
-        return []
-
-    def start(self, broker):
-        command = [
-            *self.launcher(),
-            self.binary,
-            f"--node-id={broker}",
-            "--cluster=clients",
-            f"--data-dir={self.data_dir(broker)}",
-            *self.listeners(broker),
-            *self.finding(broker),
-            *(f"--{name}={value}".replace("{broker}", str(broker)) for name, value in {"shards": 1, **self.flags}.items()),
-        ]
-        with open(self.log(broker), "ab") as log:
-            self.processes[broker] = subprocess.Popen(
-                command, env=plain_environment(), stdin=subprocess.DEVNULL, stdout=log, stderr=log
-            )
 
     def start_all(self):
         for broker in range(1, self.size + 1):
@@ -378,6 +351,168 @@ class Cluster:
                 if re.search(r"panicked| ERROR |Kafka connection closed", line):
                     found.append(f"broker {broker}: {line}")
         return found
+
+
+class Cluster(ServerGroup):
+    """Raftline brokers. No other class starts them: subclasses pass options, and add a subject's helpers.
+
+    Each broker has a gRPC and a Kafka listener. Keywords other than these options are the brokers' flags.
+
+    size             The number of brokers.
+    http, etcd, redis, sasl
+                     True adds that listener. `sasl` is the Kafka listener LOGINS. The attribute of the same name holds the ports.
+    secured          True requires TLS and a login on every listener, and enforces ACLs. The ports of `kafka` are then the
+                     listener CERTIFIED, and the cluster's own methods act as the super user `admin`.
+    certified        The names that get a client certificate besides `admin`. A certificate's user is its name in lower case.
+    defaults         The flags that apply unless a keyword replaces them.
+    switches         The flags without a value.
+    launcher         The command that runs a broker, such as `prlimit` with its arguments.
+    binary           The broker program. The default is a copy of BROKER, which a concurrent build cannot change.
+    capacity         The number of brokers that get ports. The caller starts those above `size`.
+    founders         The number of brokers that name each other as peers. The others join. The default is `size`.
+    join_through     The brokers that a joining broker contacts. The default is the founders.
+    links            True connects the brokers through the proxies in `self.links`, which can be cut and delayed.
+    expected_errors  A pattern for the log lines that are no complaints.
+    start            False leaves it to the caller to start and close the cluster, which then works on any thread.
+
+    `launcher`, `binary` and a flag's value may be functions of the broker's number. In a flag, `{broker}` stands for that number.
+    A change to `flags`, `switches`, `launcher` or `binary` applies from a broker's next start.
+    """
+
+    def __init__(
+        self,
+        size=BROKERS,
+        *,
+        http=False,
+        etcd=False,
+        redis=False,
+        sasl=False,
+        secured=False,
+        certified=(),
+        defaults=CLIENT_FLAGS,
+        switches=(),
+        launcher=(),
+        binary=None,
+        capacity=None,
+        founders=None,
+        join_through=None,
+        links=False,
+        expected_errors=None,
+        start=True,
+        **flags,
+    ):
+        super().__init__("clients", size)
+        self.flags = defaults | (SECURITY_FLAGS if secured else {}) | flags
+        self.switches = switches
+        self.launcher = launcher
+        self.binary = binary or shutil.copy(BROKER, self.directory / "raftlined")
+        self.founders = founders or size
+        self.join_through = join_through or range(1, self.founders + 1)
+        self.expected_errors = expected_errors
+
+        capacity = capacity or size
+        self.grpc = self._free_ports(capacity)
+        self.kafka = self._free_ports(capacity)
+        self.http = self._free_ports(capacity) if http else []
+        self.etcd = self._free_ports(capacity) if etcd else []
+        self.redis = self._free_ports(capacity) if redis else []
+        self.sasl = self._free_ports(capacity) if sasl else []
+        self.links = Links(self.grpc) if links else None
+
+        self.is_secured = secured
+        if secured:
+            self.certificates = make_certificates(self.directory / "certificates", *certified)
+            self.ca = str(self.certificates / "ca.pem")
+
+        if start:
+            self.launch()
+
+    def start(self, broker):
+        command = [
+            *for_broker(self.launcher, broker),
+            for_broker(self.binary, broker),
+            f"--node-id={broker}",
+            "--cluster=clients",
+            f"--data-dir={self.data_dir(broker)}",
+            *self._listener_flags(broker),
+            *self.switches,
+            *self._peer_flags(broker),
+        ]
+        for name, value in {"shards": 1, **self.flags}.items():
+            command.append(f"--{name}={for_broker(value, broker)}".replace("{broker}", str(broker)))
+
+        with open(self.log(broker), "ab") as log:
+            self.processes[broker] = subprocess.Popen(
+                command, env=plain_environment(), stdin=subprocess.DEVNULL, stdout=log, stderr=log
+            )
+
+    def _listener_flags(self, broker):
+        scheme = "sasl+tls://" if self.is_secured else ""
+        listeners = [
+            ("grpc", scheme, self.grpc),
+            ("kafka", "CERTIFIED=mtls://" if self.is_secured else "", self.kafka),
+            ("kafka", "LOGINS=sasl+tls://" if self.is_secured else "LOGINS=sasl://", self.sasl),
+            ("http", scheme, self.http),
+            ("etcd", scheme, self.etcd),
+            ("redis", scheme, self.redis),
+        ]
+        flags = [f"--{api}={prefix}127.0.0.1:{ports[broker - 1]}" for api, prefix, ports in listeners if ports]
+
+        if self.is_secured:
+            own = self.by_certificate(f"node-{broker}")
+            flags += [f"--tls-ca={self.ca}", f"--tls-cert={own['cert']}", f"--tls-key={own['key']}"]
+        return flags
+
+    def _peer_flags(self, broker):
+        if broker > self.founders:
+            return [f"--join=127.0.0.1:{self.grpc[member - 1]}" for member in self.join_through]
+
+        flags = []
+        for peer, port in enumerate(self.grpc[: self.founders], 1):
+            if self.links and peer != broker:
+                port = self.links.forward[(broker, peer)]
+            flags.append(f"--peer={peer}=127.0.0.1:{port}")
+        return flags
+
+    @property
+    def registries(self):
+        scheme = "https" if self.is_secured else "http"
+        return [f"{scheme}://127.0.0.1:{port}" for port in self.http]
+
+    def by_certificate(self, name):
+        return {"ca": self.ca, "cert": f"{self.certificates}/{name}.pem", "key": f"{self.certificates}/{name}.key"}
+
+    def tls(self, name="admin"):
+        context, login = ssl.create_default_context(cafile=self.ca), self.by_certificate(name)
+        context.load_cert_chain(login["cert"], login["key"])
+        return context
+
+    def connect(self, broker, name="admin"):
+        connection = super().connect(broker)
+        if not self.is_secured:
+            return connection
+
+        return self.tls(name).wrap_socket(connection, server_hostname="127.0.0.1")
+
+    def cli_command(self, line):
+        command = super().cli_command(line)
+        if not self.is_secured:
+            return command
+
+        admin = [] if "--username" in line else ["--client-cert", self.certificates / "admin.pem"]
+        return [*command, "--ca-cert", self.ca, *admin]
+
+    def complaints(self):
+        found = super().complaints()
+        if self.expected_errors is None:
+            return found
+
+        return [line for line in found if not self.expected_errors.search(line)]
+
+
+def for_broker(option, broker):
+    """Returns an option's value for one broker."""
+    return option(broker) if callable(option) else option
 
 
 def text(text):

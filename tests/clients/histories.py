@@ -7,8 +7,8 @@ import random
 import signal
 import time
 
+from harness import Cluster
 from java_programs import running
-from links import LinkedCluster
 
 TOPIC, PARTITIONS = "history", 4
 LIVE_READERS = ("small", "follower")
@@ -165,7 +165,7 @@ def checked_history(class_path, seed, faults):
     """Runs the clients on a new cluster, with the faults in a random order. Checks the history and returns it."""
     chance, injected = random.Random(seed), []
     # Leaders return quickly to a recovered broker, so that the next fault finds some on every broker.
-    cluster = LinkedCluster(**{"rack": "rack-{broker}", "preferred-leader-after-ms": 1000})
+    cluster = Cluster(links=True, **{"rack": "rack-{broker}", "preferred-leader-after-ms": 1000})
     with running(cluster, class_path) as start:
         cluster.create(TOPIC, PARTITIONS)
         clients = start("History", cluster.bootstrap, TOPIC, PARTITIONS, seed)

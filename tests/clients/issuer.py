@@ -17,7 +17,7 @@ import urllib.parse
 from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import padding, rsa
 
-from secured import make_certificates
+from harness import make_certificates
 
 AUDIENCE = "raftline"
 

@@ -2,9 +2,9 @@
 
 import pathlib
 import subprocess
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 
-from harness import Cluster, checked, wait_for
+from harness import ServerGroup, checked, wait_for
 
 JAVA = ["java", "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn", "-XX:-UseDynamicNumberOfCompilerThreads"]
 # The flags of Kafka's start scripts.
@@ -29,14 +29,28 @@ KAFKA_SETTINGS = {
 KAFKA_CLUSTER_ID = "cmFmdGxpbmUtY29tcGFyZQ"
 
 
-class Kafka(Cluster):
-    """Kafka brokers in KRaft mode. Their controllers use the ports that Raftline would use for gRPC."""
+class Kafka(ServerGroup):
+    """Kafka brokers in KRaft mode. Their controllers use the ports that Raftline would use for gRPC.
 
-    jvm_flags = KAFKA_JVM_FLAGS
+    `settings` replace the usual ones, and `launcher` is the command that runs Java.
+    """
 
-    def __init__(self, class_path: str, size: int = 3) -> None:
-        self.java = [*JAVA, "-cp", class_path]
-        super().__init__(size=size)
+    def __init__(
+        self,
+        class_path: str,
+        size: int = 3,
+        *,
+        settings: Mapping[str, object] | None = None,
+        jvm_flags: Sequence[str] = KAFKA_JVM_FLAGS,
+        launcher: Sequence[str] = (),
+    ) -> None:
+        super().__init__("kafka", size)
+        self.java = [*launcher, *JAVA, "-cp", class_path]
+        self.jvm_flags = jvm_flags
+        self.own_settings = settings or {}
+        self.grpc = self._free_ports(size)
+        self.kafka = self._free_ports(size)
+        self.launch()
 
     def settings(self, broker: int) -> dict[str, object]:
         return {
@@ -44,7 +58,8 @@ class Kafka(Cluster):
             "node.id": broker,
             "log.dirs": self.data_dir(broker),
             "listeners": f"PLAINTEXT://127.0.0.1:{self.kafka[broker - 1]},CONTROLLER://127.0.0.1:{self.grpc[broker - 1]}",
-            "controller.quorum.voters": ",".join(f"{peer}@127.0.0.1:{port}" for peer, port in self.peers(broker)),
+            "controller.quorum.voters": ",".join(f"{peer}@127.0.0.1:{port}" for peer, port in enumerate(self.grpc, 1)),
+            **self.own_settings,
         }
 
     def prepare(self, config: pathlib.Path) -> None:

@@ -4,7 +4,7 @@ import struct
 import time
 from typing import NamedTuple
 
-from harness import Cluster, Reader, text
+from harness import Reader, ServerGroup, text
 
 PRODUCE, FETCH, INIT_PRODUCER_ID, ALTER_PARTITION_REASSIGNMENTS, ALTER_CLIENT_QUOTAS = 0, 1, 22, 45, 49
 BATCH_HEADER = struct.Struct(">qiibIhiqqqhii")
@@ -55,7 +55,7 @@ def build_batch(
     return struct.pack(">qiibI", 0, len(body) + 9, -1, 2, crc32c(body)) + body
 
 
-def produce_batch(cluster: Cluster, leader: int, topic: str, batch: bytes, partitions: int = 1, first: int = 0) -> int:
+def produce_batch(cluster: ServerGroup, leader: int, topic: str, batch: bytes, partitions: int = 1, first: int = 0) -> int:
     """Appends the batch to consecutive partitions from `first` on, and returns its base offset in the last one."""
     head = struct.pack(">hhii", -1, -1, 10_000, 1) + text(topic) + struct.pack(">i", partitions)
     parts = [struct.pack(">ii", partition, len(batch)) + batch for partition in range(first, first + partitions)]
@@ -67,7 +67,7 @@ def produce_batch(cluster: Cluster, leader: int, topic: str, batch: bytes, parti
     return offset
 
 
-def batch_headers(cluster: Cluster, topic: str, partition: int = 0) -> list[BatchHeader]:
+def batch_headers(cluster: ServerGroup, topic: str, partition: int = 0) -> list[BatchHeader]:
     """Fetches a whole partition, with its control batches."""
     leader = cluster.leader(topic, partition)
     offset = cluster.begin(topic, partition)
@@ -90,14 +90,14 @@ def batch_headers(cluster: Cluster, topic: str, partition: int = 0) -> list[Batc
             offset = header.base_offset + header.last_offset_delta + 1
 
 
-def new_producer_id(cluster: Cluster) -> int:
+def new_producer_id(cluster: ServerGroup) -> int:
     answer = cluster.ask(cluster.any_broker(), INIT_PRODUCER_ID, 0, struct.pack(">hi", -1, 60_000))
     _, error, producer_id = struct.unpack(">ihq", answer.take(14))
     assert error == 0, f"InitProducerId: error {error}"
     return producer_id
 
 
-def set_quota(cluster: Cluster, user: str, key: str, rate: float | None) -> None:
+def set_quota(cluster: ServerGroup, user: str, key: str, rate: float | None) -> None:
     """Sets a user's quota, or removes it if `rate` is None."""
     entity = struct.pack(">ii", 1, 1) + text("user") + text(user)
     change = struct.pack(">i", 1) + text(key) + struct.pack(">d?", rate or 0, rate is None)
@@ -106,7 +106,7 @@ def set_quota(cluster: Cluster, user: str, key: str, rate: float | None) -> None
     assert answer.i16() == 0, answer.text()
 
 
-def reassign(cluster: Cluster, topic: str, replicas: list[list[int]]) -> None:
+def reassign(cluster: ServerGroup, topic: str, replicas: list[list[int]]) -> None:
     """Sets each partition's replicas. All lengths must be below 127."""
     body = struct.pack(">xiBB", 10_000, 2, len(topic) + 1) + topic.encode() + bytes([len(replicas) + 1])
     for partition, brokers in enumerate(replicas):

@@ -9,17 +9,16 @@ from collections.abc import Sequence
 from typing import Any, Self
 
 from drivers import Dialogue
-from harness import TARGET, Cluster, plain_environment
+from harness import TARGET, ServerGroup, plain_environment
 
 EXAMPLES = pathlib.Path(os.environ.get("RAFTLINE_EXAMPLES", TARGET / "debug/examples"))
 
 
-class Nodes(Cluster):
+class Nodes(ServerGroup):
     """`size` founders, and a port for one more node. The caller starts them. They have no Kafka listener."""
 
     def __init__(self, command: Sequence[object], size: int = 3) -> None:
-        # The base class's constructor would start brokers.
-        self._init_state("library", size)
+        super().__init__("library", size)
         self.grpc = self._free_ports(size + 1)
         self.dialogues: dict[int, Dialogue] = {}
 

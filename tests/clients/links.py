@@ -8,8 +8,6 @@ import socket
 import threading
 import time
 
-from harness import Cluster
-
 
 class Links:
     """`forward[(a, b)]` is the port on which broker a reaches broker b."""
@@ -75,16 +73,3 @@ class Links:
                 one.shutdown(socket.SHUT_RDWR)
             except OSError:
                 pass
-
-
-class LinkedCluster(Cluster):
-    """Brokers that reach each other over links that can be cut."""
-
-    def start_all(self):
-        if not hasattr(self, "links"):
-            self.links = Links(self.grpc)
-        super().start_all()
-
-    def peers(self, broker):
-        for peer, port in enumerate(self.grpc, 1):
-            yield peer, port if peer == broker else self.links.forward[(broker, peer)]

@@ -149,10 +149,16 @@ def count_allocations(dump: str) -> int:
 
 
 class Counted(Cluster):
-    """Brokers under callgrind."""
+    """Brokers under callgrind.
 
-    def launcher(self):
-        return ["valgrind", "-q", "--tool=callgrind", "--compress-strings=no", f"--callgrind-out-file={self.directory}/counts.%p"]
+    Valgrind runs one thread at a time. Without `fair`, a busy thread can starve the heartbeats and cause elections."""
+
+    def __init__(self, fair=False, **options):
+        super().__init__(start=False, **options)
+        self.launcher = ["valgrind", "-q", "--tool=callgrind", "--compress-strings=no", f"--callgrind-out-file={self.directory}/counts.%p"]
+        if fair:
+            self.launcher.append("--fair-sched=yes")
+        self.launch()
 
     def take_counts(self):
         """For each function, what its calls have cost since this was asked last; for `ALL`, what everything has.
@@ -168,13 +174,6 @@ class Counted(Cluster):
             costs[ALLOCATIONS] += count_allocations(dump.read_text())
             dump.unlink()
         return costs
-
-
-class FairlyScheduled(Counted):
-    """Valgrind runs one thread at a time. By default, a busy thread can starve the heartbeats and cause elections."""
-
-    def launcher(self) -> list[str]:
-        return [*super().launcher(), "--fair-sched=yes"]
 
 
 class Process:

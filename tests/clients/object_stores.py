@@ -27,8 +27,14 @@ from collections.abc import Iterator
 from typing import Literal, Self
 from xml.etree import ElementTree
 
-from harness import TARGET, Cluster, checked, one_at_a_time, wait_for
-from secured import make_certificates
+from harness import (
+    TARGET,
+    ServerGroup,
+    checked,
+    make_certificates,
+    one_at_a_time,
+    wait_for,
+)
 
 PROGRAMS = TARGET.resolve() / "object-stores"
 AZURITE_VERSION = "3.38.0"
@@ -60,7 +66,7 @@ class ObjectStore(abc.ABC):
     def __init__(self) -> None:
         self.directory = pathlib.Path(tempfile.mkdtemp(prefix="raftline-store-"))
         self.twins: list[socket.socket] = []
-        self.port: int = Cluster._free_ports(self, 1)[0]
+        self.port: int = ServerGroup._free_ports(self, 1)[0]
         self.process: subprocess.Popen[bytes] | None = None
         self.ca: pathlib.Path | None = None
         self.url = f"{self.scheme}://{BUCKET}/{PREFIX}"

@@ -7,11 +7,9 @@ import shutil
 import socket
 import subprocess
 import sys
-import tempfile
 
 from drivers import build_go
-from harness import TARGET, Cluster, checked, one_at_a_time, wait_for
-from secured import Secured
+from harness import TARGET, Cluster, ServerGroup, checked, one_at_a_time, wait_for
 
 # The default of --redis-table.
 TABLE = "redis"
@@ -71,17 +69,10 @@ class Connection(contextlib.AbstractContextManager):
 class Brokers(Cluster):
     """Three brokers with a Redis listener. `create` holds options of `raftline table create`; without it, the first command creates the table."""
 
-    redis = ()
-    scheme = ""
-
-    def __init__(self, create=None, **flags):
-        super().__init__(**flags)
+    def __init__(self, create=None, **options):
+        super().__init__(redis=True, **options)
         if create is not None:
             self.do(f"table create {TABLE} {create}")
-
-    def listeners(self, broker):
-        self.redis = self.redis or self._free_ports(self.size)
-        return [*super().listeners(broker), f"--redis={self.scheme}127.0.0.1:{self.redis[broker - 1]}"]
 
     @property
     def addresses(self):
@@ -93,47 +84,33 @@ class Brokers(Cluster):
         return json.loads(described.stdout)["regions"]
 
 
-class SecuredBrokers(Brokers, Secured):
-    """Three brokers whose Redis listener requires TLS and a login."""
-
-    scheme = "sasl+tls://"
-
-
-class Valkey(contextlib.AbstractContextManager):
-    """One Valkey server on a free port. It comes from the PATH, or else from conda-forge."""
-
-    def __init__(self, cluster, *options):
-        (self.port,) = cluster._free_ports(1)
-        self.directory = tempfile.mkdtemp(prefix="raftline-valkey-")
-        command = [valkey_server(), "--bind", "127.0.0.1", "--port", str(self.port), "--dir", self.directory, "--save", "", *options]
-        self.process = subprocess.Popen(command, stdout=subprocess.DEVNULL)
-        wait_for("Valkey listens", lambda: answers(self.port))
-
-    def __exit__(self, *_):
-        self.process.kill()
-        self.process.wait()
-        shutil.rmtree(self.directory)
-
-
-class ControlServer(Cluster):
-    """One Valkey, or another `program`, in the place of `Brokers`. Cluster's Kafka and CLI methods do not apply."""
+class Valkey(ServerGroup, contextlib.AbstractContextManager):
+    """One Valkey, which comes from the PATH or else from conda-forge, or another `program`. It can take the place of `Brokers`."""
 
     def __init__(self, *options: str, program: str | None = None) -> None:
-        # Cluster.__init__ is not called, because it would start brokers.
         self.options = options
         self.binary = program or valkey_server()
-        self._init_state("control", size=1)
+        super().__init__("valkey", size=1)
         self.redis = self._free_ports(1)
+        self.port = self.redis[0]
+        self.launch()
 
-        self._close_at_exit()
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    @property
+    def process(self) -> subprocess.Popen[bytes]:
+        return self.processes[1]
+
+    def start_all(self) -> None:
         self.start(1)
 
     def start(self, broker: int) -> None:
-        command = ["redis-server", "--bind", "127.0.0.1", "--port", str(self.redis[0]), "--dir", self.directory, "--save", "", *self.options]
+        command = ["redis-server", "--bind", "127.0.0.1", "--port", str(self.port), "--dir", self.directory, "--save", "", *self.options]
         with self.log(broker).open("ab") as log:
             self.processes[broker] = subprocess.Popen(command, executable=self.binary, stdout=log, stderr=log)
 
-        wait_for("the control listens", lambda: answers(self.redis[0]))
+        wait_for("the server listens", lambda: answers(self.port))
 
     def leader(self, _table: str) -> int:
         return 1

@@ -1,16 +1,9 @@
 """A cluster that lets no stranger in."""
 
 import secrets
-import ssl
 import urllib.request
 
-from harness import CLI, Cluster, checked, plain_environment
-
-
-def make_certificates(directory, *clients):
-    command = [CLI, "cert", "dev", "--out", directory, "--cluster=clients", "--clients", ",".join(("admin", *clients))]
-    checked("make certificates", command, env=plain_environment())
-    return directory
+from harness import Cluster, checked, plain_environment
 
 
 def librdkafka_settings(login):
@@ -32,56 +25,11 @@ def librdkafka_settings(login):
 
 
 class Secured(Cluster):
-    """TLS on every door, and ACLs enforced. The ports of `kafka` are the listener CERTIFIED, those of `sasl` the listener LOGINS.
+    """A secured cluster with users, and the ways in which they log in."""
 
-    Each of `certified` has a certificate, whose user is that name in small letters. What the harness asks, it asks as the super
-    user `admin`."""
-
-    def __init__(self, certified=(), **flags):
-        self.certified = certified
-        self.certificates = None
+    def __init__(self, certified=(), **options):
         self.passwords = {}
-        usual = {
-            "peer-tls": "required",
-            "acls": "enforce",
-            "super-users": "User:admin",
-            "tls-principal-rules": "RULE:^CN=([^,]*).*$/$1/L,DEFAULT",
-        }
-        super().__init__(http=True, **{**usual, **flags})
-
-    def start_all(self):
-        if self.certificates is None:
-            self.certificates = make_certificates(self.directory / "certificates", *self.certified)
-            self.ca = str(self.certificates / "ca.pem")
-            self.sasl = self._free_ports(self.size)
-        super().start_all()
-
-    def listeners(self, broker):
-        return [
-            f"--grpc=sasl+tls://127.0.0.1:{self.grpc[broker - 1]}",
-            f"--http=sasl+tls://127.0.0.1:{self.http[broker - 1]}",
-            f"--kafka=CERTIFIED=mtls://127.0.0.1:{self.kafka[broker - 1]}",
-            f"--kafka=LOGINS=sasl+tls://127.0.0.1:{self.sasl[broker - 1]}",
-            f"--tls-ca={self.ca}",
-            f"--tls-cert={self.certificates}/node-{broker}.pem",
-            f"--tls-key={self.certificates}/node-{broker}.key",
-        ]
-
-    @property
-    def registries(self):
-        return [f"https://127.0.0.1:{port}" for port in self.http]
-
-    def tls(self, name="admin"):
-        context, login = ssl.create_default_context(cafile=self.ca), self.by_certificate(name)
-        context.load_cert_chain(login["cert"], login["key"])
-        return context
-
-    def connect(self, broker, name="admin"):
-        return self.tls(name).wrap_socket(super().connect(broker), server_hostname="127.0.0.1")
-
-    def cli_command(self, line):
-        admin = [] if "--username" in line else ["--client-cert", self.certificates / "admin.pem"]
-        return [*super().cli_command(line), "--ca-cert", self.ca, *admin]
+        super().__init__(secured=True, http=True, sasl=True, certified=certified, **options)
 
     def administer(self, line, **options):
         """As `do`, without a word."""
@@ -98,9 +46,6 @@ class Secured(Cluster):
             file.touch(0o600)
             file.write_text(self.passwords[user])
         return f"--username {user} --password-file {file}"
-
-    def by_certificate(self, name):
-        return {"ca": self.ca, "cert": f"{self.certificates}/{name}.pem", "key": f"{self.certificates}/{name}.key"}
 
     def by_password(self, user, mechanism="SCRAM-SHA-256"):
         return {"ca": self.ca, "mechanism": mechanism, "user": user, "password": self.passwords[user]}

@@ -7,7 +7,7 @@ from confluent_kafka.admin import (
     ConfigEntry,
     ConfigResource,
 )
-from harness import Cluster
+from harness import ServerGroup
 from kafka_cluster import Kafka
 from link_cases.sites import TIMEOUT, same
 from migration.clusters import class_path
@@ -19,22 +19,17 @@ RECORDS_PER_FLUSH = 50_000
 COMPACTING = {"cleanup.policy": "compact", "min.cleanable.dirty.ratio": "0.01", "segment.ms": "1000"}
 
 
-class CompactingKafka(Kafka):
-    """One Kafka broker whose log cleaner starts without delay."""
-
-    def __init__(self) -> None:
-        super().__init__(class_path(), size=1)
-
-    def settings(self, broker: int) -> dict[str, object]:
-        single = {"min.insync.replicas": 1, "offsets.topic.replication.factor": 1, "offsets.topic.num.partitions": 1}
-        return super().settings(broker) | single | {"log.cleaner.backoff.ms": 500}
+def compacting_kafka() -> Kafka:
+    """Starts one Kafka broker whose log cleaner runs without delay."""
+    single = {"min.insync.replicas": 1, "offsets.topic.replication.factor": 1, "offsets.topic.num.partitions": 1}
+    return Kafka(class_path(), size=1, settings=single | {"log.cleaner.backoff.ms": 500})
 
 
-def client_config(cluster: Cluster) -> dict[str, object]:
+def client_config(cluster: ServerGroup) -> dict[str, object]:
     return {"bootstrap.servers": cluster.bootstrap, "log_level": 0}
 
 
-def fill_twice(cluster: Cluster, keys: int) -> None:
+def fill_twice(cluster: ServerGroup, keys: int) -> None:
     """Creates a topic that is not compacted yet, and writes each key twice."""
     cluster.create(TOPIC, segment_bytes=SEGMENT_BYTES)
     producer = Producer(client_config(cluster))
@@ -48,14 +43,14 @@ def fill_twice(cluster: Cluster, keys: int) -> None:
     same(cluster.end(TOPIC), 2 * keys)
 
 
-def start_compaction(cluster: Cluster) -> None:
+def start_compaction(cluster: ServerGroup) -> None:
     changes = [ConfigEntry(name, value, incremental_operation=AlterConfigOpType.SET) for name, value in COMPACTING.items()]
     admin = AdminClient(client_config(cluster))
     for altered in admin.incremental_alter_configs([ConfigResource("topic", TOPIC, incremental_configs=changes)]).values():
         altered.result(TIMEOUT)
 
 
-def first_offset(cluster: Cluster) -> int:
+def first_offset(cluster: ServerGroup) -> int:
     """Returns the offset of the first remaining record. It first writes a record, without which Kafka closes no segment."""
     producer = Producer(client_config(cluster))
     producer.produce(TOPIC, VALUE, "last")

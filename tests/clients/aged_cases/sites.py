@@ -5,8 +5,8 @@ import urllib.request
 
 from balancing_cases.sites import BalancedSite
 from directory_bucket import DirectoryBucket
-from harness import TARGET, Cluster
-from link_cases.sites import BROKER, TIMEOUT, Site, same
+from harness import BROKER, TARGET
+from link_cases.sites import TIMEOUT, Site, same
 
 from . import logs
 
@@ -20,7 +20,7 @@ class AgedSite(BalancedSite):
     """Three brokers with a bucket. They run this checkout's broker, or the previous release's until they are upgraded."""
 
     def __init__(self, is_released: bool = False) -> None:
-        super().__init__(3)
+        super().__init__(3, etcd=False, switches=("--backup-all-topics",), binary=self.program)
         self.bucket = DirectoryBucket()
         self.flags |= {"bucket": self.bucket.path, "backup-interval-ms": 0, "shards": 1}
         self.released_brokers = {1, 2, 3} if is_released else set()
@@ -30,15 +30,8 @@ class AgedSite(BalancedSite):
         self.released_binary = self.directory / "raftlined"
         self.released_binary.symlink_to(RELEASE)
 
-    def finding(self, broker: int) -> list[str]:
-        return [*super().finding(broker), "--backup-all-topics"]
-
-    def listeners(self, broker: int) -> list[str]:
-        return [*Cluster.listeners(self, broker), f"--redis=127.0.0.1:{self.redis[broker - 1]}"]
-
-    def start(self, broker: int) -> None:
-        self.binary: pathlib.Path = self.released_binary if broker in self.released_brokers else BROKER
-        super().start(broker)
+    def program(self, broker: int) -> pathlib.Path:
+        return self.released_binary if broker in self.released_brokers else BROKER
 
     def fill(self, table_keys: int) -> None:
         self.ok("topic create orders")

@@ -17,18 +17,15 @@ SMALL_BROKER = 1
 SMALL_MEMORY_BYTES = 16 * MIB
 
 
-class SmallMemorySite(BalancedSite):
-    """A cluster in which one broker has little memory for tables."""
+def table_memory(broker: int) -> int:
+    return SMALL_MEMORY_BYTES * (1 if broker == SMALL_BROKER else 16)
 
-    def start(self, broker: int) -> None:
-        self.flags["table-memory"] = SMALL_MEMORY_BYTES * (1 if broker == SMALL_BROKER else 16)
-        super().start(broker)
 
-    def memory_percent(self) -> float:
-        """Returns that broker's use of the three quarters of its memory in which tables may grow."""
-        with urllib.request.urlopen(f"{self.registries[SMALL_BROKER - 1]}/metrics", timeout=TIMEOUT) as response:
-            used = re.findall(r"^raftline_tables_memory_used_bytes\S* (\S+)", response.read().decode(), re.MULTILINE)
-        return float(used[0]) * 100 / (SMALL_MEMORY_BYTES * 3 / 4)
+def memory_percent(site: BalancedSite) -> float:
+    """Returns the small broker's use of the three quarters of its memory in which tables may grow."""
+    with urllib.request.urlopen(f"{site.registries[SMALL_BROKER - 1]}/metrics", timeout=TIMEOUT) as response:
+        used = re.findall(r"^raftline_tables_memory_used_bytes\S* (\S+)", response.read().decode(), re.MULTILINE)
+    return float(used[0]) * 100 / (SMALL_MEMORY_BYTES * 3 / 4)
 
 
 def create_table(site: BalancedSite, region_count: int) -> RedisCluster:
@@ -38,9 +35,9 @@ def create_table(site: BalancedSite, region_count: int) -> RedisCluster:
 
 
 def memory_relief() -> None:
-    with SmallMemorySite(3) as site, create_table(site, 8) as client:
+    with BalancedSite(3).with_flags({"table-memory": table_memory}) as site, create_table(site, 8) as client:
         keys = []
-        while site.memory_percent() < 88:
+        while memory_percent(site) < 88:
             keys.append(f"key-{len(keys)}")
             client.set(keys[-1], VALUE * 16)
 
@@ -48,7 +45,7 @@ def memory_relief() -> None:
         eventually(lambda: f"The table memory of broker {SMALL_BROKER} is above the balancer's limit" in site.health())
 
         site.join()
-        eventually(lambda: site.memory_percent() < 80)
+        eventually(lambda: memory_percent(site) < 80)
         assert site.moves("memory"), site.moves()
         eventually(lambda: "balancer's limit" not in site.health())
         same({client.get(key) for key in keys}, {VALUE * 16})

@@ -22,16 +22,8 @@ SHORT_PERIODS = f"--report-interval {REPORT_SECONDS * 1000:.0f}ms --cooldown 10s
 class BalancedSite(Site):
     """An audited cluster whose first three brokers are the metadata voters."""
 
-    def __init__(self, size: int) -> None:
-        super().__init__(BROKERS_MAX)
-        self.size = size
-        self.founders = FOUNDERS
-        self.flags["audit"] = "true"
-
-    def finding(self, broker: int) -> list[str]:
-        if broker <= self.founders:
-            return super().finding(broker)[: self.founders]
-        return [f"--join=127.0.0.1:{port}" for port in self.grpc[:FOUNDERS]]
+    def __init__(self, size: int, **options: Any) -> None:
+        super().__init__(size, capacity=BROKERS_MAX, founders=FOUNDERS, audit="true", **options)
 
     @property
     def bootstrap(self) -> str:

@@ -18,39 +18,35 @@ TRANSIENT_SECONDS_MAX = 2
 RESPONSE_SECONDS_MAX = 6
 
 
-class SingleKafka(Kafka):
-    jvm_flags = ("-Xmx2G", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1")
-
-    def __init__(self, class_path: str) -> None:
-        super().__init__(class_path, size=1)
-
-    def settings(self, broker: int) -> dict[str, object]:
-        settings = super().settings(broker) | {
-            "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
-            "super.users": "User:ANONYMOUS",
-            "num.partitions": 4,
-            "offsets.topic.num.partitions": 16,
-            "share.coordinator.state.topic.num.partitions": 1,
-            "group.initial.rebalance.delay.ms": 0,
-            "group.min.session.timeout.ms": 1000,
-            # By default, Kafka delays writes and assignments, to batch them.
-            "controller.quorum.append.linger.ms": 0,
-            "group.coordinator.append.linger.ms": 0,
-            "share.coordinator.append.linger.ms": 0,
+def start_kafka(class_path: str) -> Kafka:
+    settings = {
+        "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+        "super.users": "User:ANONYMOUS",
+        "num.partitions": 4,
+        "offsets.topic.num.partitions": 16,
+        "share.coordinator.state.topic.num.partitions": 1,
+        "group.initial.rebalance.delay.ms": 0,
+        "group.min.session.timeout.ms": 1000,
+        # By default, Kafka delays writes and assignments, to batch them.
+        "controller.quorum.append.linger.ms": 0,
+        "group.coordinator.append.linger.ms": 0,
+        "share.coordinator.append.linger.ms": 0,
+    }
+    for protocol in ("consumer", "share"):
+        settings |= {
+            f"group.{protocol}.assignment.interval.ms": 0,
+            f"group.{protocol}.assignor.offload.enable": "false",
+            f"group.{protocol}.heartbeat.interval.ms": HEARTBEAT_INTERVAL_MS,
+            f"group.{protocol}.min.heartbeat.interval.ms": HEARTBEAT_INTERVAL_MS,
         }
-        for protocol in ("consumer", "share"):
-            settings |= {
-                f"group.{protocol}.assignment.interval.ms": 0,
-                f"group.{protocol}.assignor.offload.enable": "false",
-                f"group.{protocol}.heartbeat.interval.ms": HEARTBEAT_INTERVAL_MS,
-                f"group.{protocol}.min.heartbeat.interval.ms": HEARTBEAT_INTERVAL_MS,
-            }
-        settings |= dict.fromkeys(["group.consumer.session.timeout.ms", "group.consumer.max.session.timeout.ms"], SESSION_TIMEOUT_MS)
+    settings |= dict.fromkeys(["group.consumer.session.timeout.ms", "group.consumer.max.session.timeout.ms"], SESSION_TIMEOUT_MS)
 
-        single_replica = ["min.insync.replicas", "offsets.topic.replication.factor"]
-        for topic in ("transaction.state.log", "share.coordinator.state.topic"):
-            single_replica += [f"{topic}.replication.factor", f"{topic}.min.isr"]
-        return settings | dict.fromkeys(single_replica, 1)
+    single_replica = ["min.insync.replicas", "offsets.topic.replication.factor"]
+    for topic in ("transaction.state.log", "share.coordinator.state.topic"):
+        single_replica += [f"{topic}.replication.factor", f"{topic}.min.isr"]
+    settings |= dict.fromkeys(single_replica, 1)
+
+    return Kafka(class_path, size=1, settings=settings, jvm_flags=("-Xmx2G", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"))
 
 
 def start_raftline() -> Cluster:

@@ -1,8 +1,6 @@
 """Clusters for one case each, and the link between two of them."""
 
 import json
-import os
-import pathlib
 import shutil
 import subprocess
 import time
@@ -12,9 +10,9 @@ from collections.abc import Callable
 from typing import Any, Self
 
 from confluent_kafka import Producer
-from harness import CLI, TARGET, Cluster, plain_environment
+from harness import BROKER, CLI, Cluster, plain_environment
 
-BROKER = pathlib.Path(os.environ.get("RAFTLINED", TARGET / "debug/raftlined"))
+SITE_FLAGS = {"default-partitions": 1, "group-initial-rebalance-delay-ms": 0}
 TIMEOUT = 60
 # The exit code of a check that found an error.
 FOUND_ERROR = 10
@@ -45,15 +43,9 @@ def codes(problems: list[dict[str, str]]) -> set[tuple[str, str]]:
 class Site(Cluster):
     """A cluster with every listener, which runs inside a `with` block on any thread."""
 
-    # The flags without a value.
-    switches: tuple[str, ...] = ()
-
-    def __init__(self, size: int = 1) -> None:
-        # The base class's constructor works only on the main thread.
-        self._init_state("links", size)
-        self.binary = BROKER
-        self.flags = {"default-partitions": 1, "group-initial-rebalance-delay-ms": 0}
-        self.grpc, self.kafka, self.http, self.etcd, self.redis = (self._free_ports(size) for _ in range(5))
+    def __init__(self, size: int = 1, **options: Any) -> None:
+        usual = {"http": True, "etcd": True, "redis": True, "binary": BROKER, "defaults": SITE_FLAGS}
+        super().__init__(size, start=False, **usual | options)
 
     def with_flags(self, flags: dict[str, object]) -> Self:
         self.flags |= flags
@@ -91,10 +83,6 @@ class Site(Cluster):
 
     def health(self) -> str:
         return self.cli("cluster health --timeout 5").stdout
-
-    def listeners(self, broker: int) -> list[str]:
-        tables = [f"--etcd=127.0.0.1:{self.etcd[broker - 1]}", f"--redis=127.0.0.1:{self.redis[broker - 1]}"]
-        return super().listeners(broker) + (tables if self.binary == BROKER else []) + list(self.switches)
 
     @property
     def address(self) -> str:

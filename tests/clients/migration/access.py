@@ -14,7 +14,7 @@ from confluent_kafka.admin import (
     ScramMechanism,
     UserScramCredentialUpsertion,
 )
-from harness import ROOT, Cluster, wait_for
+from harness import ROOT, ServerGroup, wait_for
 from kafka_cluster import KAFKA_CLUSTER_ID, write_properties
 from kafka_wire import set_quota
 from migration.clients import commit, committed, configs, configure, results, write
@@ -197,7 +197,7 @@ def acls(admin: AdminClient) -> set[AclBinding]:
     return set(admin.describe_acls(ANY_ACL).result(60))
 
 
-def accept_jobs(cluster: Cluster, ends: list[int]) -> list[list[int]]:
+def accept_jobs(cluster: ServerGroup, ends: list[int]) -> list[list[int]]:
     """Accepts each partition's records up to its end as a member of the share group, and returns their offsets."""
     offsets = [[] for _ in ends]
     with contextlib.closing(ShareConsumer({"bootstrap.servers": cluster.bootstrap, "group.id": "jobs"})) as consumer:

@@ -15,7 +15,7 @@ from confluent_kafka import (
     Message,
     TopicPartition,
 )
-from harness import Cluster, wait_for
+from harness import ServerGroup, wait_for
 from java_programs import PATIENCE_SECONDS, Program
 from kafka_wire import batch_headers, reassign
 from measuring import say
@@ -39,7 +39,7 @@ AUDIT_GROUP = "audit"
 class WordWriter:
     """An idempotent producer that counts its acknowledged words in `written`."""
 
-    def __init__(self, cluster: Cluster, written: collections.Counter) -> None:
+    def __init__(self, cluster: ServerGroup, written: collections.Counter) -> None:
         self.producer = new_producer(cluster, enable_idempotence=True, linger_ms=50, compression_type="lz4")
         self.written = written
 
@@ -184,7 +184,7 @@ def assert_exact_counts(target: Target, written: collections.Counter) -> None:
 
 
 @contextlib.contextmanager
-def word_count(cluster: Cluster) -> Iterator[Program]:
+def word_count(cluster: ServerGroup) -> Iterator[Program]:
     application = Program(cluster.directory, class_path(), "WordCount", [cluster.bootstrap, cluster.directory / "state"])
     try:
         yield application

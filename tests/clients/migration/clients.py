@@ -19,7 +19,7 @@ from confluent_kafka.admin import (
     ConfigEntry,
     ConfigResource,
 )
-from harness import Cluster, wait_for
+from harness import ServerGroup, wait_for
 from java_programs import PATIENCE_SECONDS
 from migration.clusters import Source
 
@@ -42,7 +42,7 @@ def dotted(settings: dict[str, object]) -> dict[str, object]:
     return {name.replace("_", "."): value for name, value in settings.items()}
 
 
-def new_producer(cluster: Cluster, **settings: object) -> Producer:
+def new_producer(cluster: ServerGroup, **settings: object) -> Producer:
     """Creates a producer that sends its records when it is flushed. In a setting's name, `_` stands for a dot."""
     producer = Producer({"bootstrap.servers": cluster.bootstrap, "linger.ms": 1000, **dotted(settings)})
     if "transactional_id" in settings:
@@ -50,7 +50,7 @@ def new_producer(cluster: Cluster, **settings: object) -> Producer:
     return producer
 
 
-def new_consumer(cluster: Cluster, group: str, **settings: object) -> contextlib.closing[Consumer]:
+def new_consumer(cluster: ServerGroup, group: str, **settings: object) -> contextlib.closing[Consumer]:
     defaults = {"auto.offset.reset": "error", "enable.auto.commit": False, "fetch.wait.max.ms": 50, "check.crcs": True}
     return contextlib.closing(Consumer({"bootstrap.servers": cluster.bootstrap, "group.id": group, **defaults, **dotted(settings)}))
 
@@ -67,11 +67,11 @@ def send(producer: Producer, topic: str, keys: Iterable[object], value: str | No
     return [Record.of(message).offset for message in reports]
 
 
-def write(cluster: Cluster, topic: str, count: int, partition: int = 0) -> list[int]:
+def write(cluster: ServerGroup, topic: str, count: int, partition: int = 0) -> list[int]:
     return send(new_producer(cluster), topic, range(count), partition=partition)
 
 
-def read(cluster: Cluster, topic: str, isolation: str = "read_committed") -> list[Record]:
+def read(cluster: ServerGroup, topic: str, isolation: str = "read_committed") -> list[Record]:
     """Reads a whole topic, sorted by partition."""
     partitions = len(cluster.metadata()[1][topic])
     with new_consumer(cluster, "reader", isolation_level=isolation, enable_partition_eof=True) as consumer:
@@ -79,7 +79,7 @@ def read(cluster: Cluster, topic: str, isolation: str = "read_committed") -> lis
         return read_to_end(consumer, partitions)
 
 
-def resume(cluster: Cluster, group: str, topic: str) -> list[Record]:
+def resume(cluster: ServerGroup, group: str, topic: str) -> list[Record]:
     """Joins a group, and reads from its committed offsets to the end. Fails if an offset is missing or invalid."""
     with new_consumer(cluster, group, enable_partition_eof=True) as consumer:
         consumer.subscribe([topic])
@@ -102,7 +102,7 @@ def read_to_end(consumer: Consumer, partitions: int) -> list[Record]:
     return sorted(records, key=lambda record: record.partition)
 
 
-def commit(cluster: Cluster, group: str, topic: str, offsets: list[int]) -> None:
+def commit(cluster: ServerGroup, group: str, topic: str, offsets: list[int]) -> None:
     """Commits an offset for each partition, with the group's name as its metadata."""
     wait_for("a group coordinator", lambda: (broker := cluster.coordinator(group)) and cluster.committed(broker, group, topic, [0]))
     with new_consumer(cluster, group) as consumer:
@@ -110,7 +110,7 @@ def commit(cluster: Cluster, group: str, topic: str, offsets: list[int]) -> None
         consumer.commit(offsets=positions, asynchronous=False)
 
 
-def committed(cluster: Cluster, group: str, topic: str, partitions: int = 1) -> list[TopicPartition]:
+def committed(cluster: ServerGroup, group: str, topic: str, partitions: int = 1) -> list[TopicPartition]:
     with new_consumer(cluster, group) as consumer:
         return consumer.committed([TopicPartition(topic, partition) for partition in range(partitions)], PATIENCE_SECONDS)
 
@@ -120,7 +120,7 @@ def results(futures: dict) -> list:
     return [future.result(PATIENCE_SECONDS) for future in futures.values()]
 
 
-def configs(cluster: Cluster, kind: str, name: str) -> dict[str, str]:
+def configs(cluster: ServerGroup, kind: str, name: str) -> dict[str, str]:
     admin = AdminClient({"bootstrap.servers": cluster.bootstrap})
     [entries] = results(admin.describe_configs([ConfigResource(kind, name)]))
     return {name: entry.value for name, entry in entries.items()}

@@ -8,11 +8,10 @@ import subprocess
 from typing import Any
 
 from confluent_kafka.admin import AdminClient
-from harness import Cluster, plain_environment
+from harness import Cluster, make_certificates, plain_environment
 from java import fetched_class_path
 from java_programs import JAVA, VERSION, build
 from kafka_cluster import Kafka, write_properties
-from secured import make_certificates
 
 OLD_VERSION = "2.8.2"
 PLAIN_MODULE = "org.apache.kafka.common.security.plain.PlainLoginModule"
@@ -27,12 +26,13 @@ def class_path() -> str:
 class Target(Cluster):
     """Three Raftline brokers with a directory for credentials files."""
 
-    def start_all(self) -> None:
+    def __init__(self) -> None:
+        super().__init__(start=False)
         self.secrets = self.directory / "secrets"
-        self.secrets.mkdir(exist_ok=True)
+        self.secrets.mkdir()
         self.flags |= {"link-secrets-dir": self.secrets, "auto-create-topics": "false", "cleanup-interval-ms": 500}
         self.flags |= {"acls": "log", "super-users": "User:ANONYMOUS"}
-        super().start_all()
+        self.launch()
 
     def json(self, line: str, status: int = 0) -> Any:
         """Runs a CLI command that must exit with `status`, and returns its output."""
@@ -45,18 +45,9 @@ class Target(Cluster):
 class Source(Kafka):
     """Kafka 4.4 with small heaps, few threads and short timeouts."""
 
-    jvm_flags = JAVA[1:]
-
-    def __init__(self, size: int = 3) -> None:
-        super().__init__(class_path(), size)
-
-    @functools.cached_property
-    def admin(self) -> AdminClient:
-        return AdminClient({"bootstrap.servers": self.bootstrap, "log_level": 0})
-
-    def settings(self, broker: int) -> dict[str, object]:
-        majority = self.size // 2 + 1
-        settings = super().settings(broker) | {
+    def __init__(self, size: int = 3, settings: dict[str, object] | None = None) -> None:
+        majority = size // 2 + 1
+        usual = {
             "auto.create.topics.enable": "false",
             "broker.heartbeat.interval.ms": 500,
             "broker.session.timeout.ms": 4000,
@@ -74,9 +65,14 @@ class Source(Kafka):
         }
 
         for topic in ("offsets.topic", "transaction.state.log", "share.coordinator.state.topic"):
-            settings[f"{topic}.num.partitions"] = self.size
-            settings[f"{topic}.replication.factor"] = self.size
-        return settings
+            usual[f"{topic}.num.partitions"] = size
+            usual[f"{topic}.replication.factor"] = size
+
+        super().__init__(class_path(), size, settings=usual | (settings or {}), jvm_flags=JAVA[1:])
+
+    @functools.cached_property
+    def admin(self) -> AdminClient:
+        return AdminClient({"bootstrap.servers": self.bootstrap, "log_level": 0})
 
 
 class SecuredSource(Source):

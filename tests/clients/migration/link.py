@@ -4,7 +4,7 @@ import time
 from collections.abc import Callable
 from typing import Any
 
-from harness import Cluster
+from harness import ServerGroup
 from migration.clients import assert_same, read
 from migration.clusters import Target
 
@@ -13,13 +13,13 @@ NOT_HEALTHY = 10
 
 
 class Link:
-    def __init__(self, source: Cluster, target: Target, name: str) -> None:
+    def __init__(self, source: ServerGroup, target: Target, name: str) -> None:
         self.source = source
         self.target = target
         self.name = name
 
     @classmethod
-    def create(cls, source: Cluster, target: Target, name: str, options: str = "", address: str | None = None) -> Link:
+    def create(cls, source: ServerGroup, target: Target, name: str, options: str = "", address: str | None = None) -> Link:
         """Links the topics whose names start with the link's name."""
         link = cls(source, target, name)
         link.run(f"create --source {address or source.bootstrap} --topics {name}.* {options}")

@@ -14,7 +14,7 @@ import urllib.parse
 
 from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import padding, rsa
-from secured import make_certificates
+from harness import make_certificates
 
 TOKEN_SECONDS = 8
 # A token's audience is the requested scope.

@@ -10,7 +10,7 @@ from confluent_kafka.admin import (
     ConfigResource,
     ConfigSource,
 )
-from harness import Cluster
+from harness import ServerGroup
 from link_cases.sites import eventually, same
 from migration.clients import read, results
 from tier_cases.sites import now_ms
@@ -30,7 +30,7 @@ RAFTLINE_FLAGS = {name: value for _, _, name, value in DEFAULTS}
 DECLARED = {"cleanup.policy": "delete"}
 
 
-def remove_undeclared(clusters: list[Cluster], remove: Callable[[AdminClient, str], None]) -> None:
+def remove_undeclared(clusters: list[ServerGroup], remove: Callable[[AdminClient, str], None]) -> None:
     """Removes the topic-level configs that a file does not name, as Ansible and Terraform do."""
     expected = {name: (str(value), ConfigSource.STATIC_BROKER_CONFIG) for name, _, _, value in DEFAULTS}
 

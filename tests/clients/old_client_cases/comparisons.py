@@ -3,7 +3,7 @@
 import itertools
 from concurrent.futures import ThreadPoolExecutor
 
-from harness import Cluster
+from harness import ServerGroup
 from kafka_wire import batch_headers
 from link_cases.sites import eventually, same
 from migration.batch_forms import CODEC_BITS, CODECS
@@ -32,7 +32,7 @@ VALUE = "compressible" * 8
 class Comparison:
     """A topic for each codec, on both clusters. In a shared segment, one codec's correct time would protect the others."""
 
-    def __init__(self, kafka: Cluster, raftline: Cluster, writer: Writer, name: str) -> None:
+    def __init__(self, kafka: ServerGroup, raftline: ServerGroup, writer: Writer, name: str) -> None:
         self.kafka = kafka
         self.raftline = raftline
         self.writer = writer
@@ -83,7 +83,7 @@ class Comparison:
             for name, found in observations[self.raftline, topic].result().items():
                 assert found == expected[name], f"{topic}, {name}: Kafka has {expected[name]}, but Raftline has {found}"
 
-    def observe(self, cluster: Cluster, topic: str) -> dict[str, object]:
+    def observe(self, cluster: ServerGroup, topic: str) -> dict[str, object]:
         # The reader fails on a batch with a wrong CRC.
         records = read(cluster, topic)
         headers = [header for header in batch_headers(cluster, topic) if header.record_count]

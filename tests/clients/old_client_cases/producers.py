@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 import kafka
 from drivers import Dialogue, build_go
-from harness import ROOT, TARGET, Cluster
+from harness import ROOT, TARGET, ServerGroup
 from java_programs import JAVA, LOGGING, build
 from link_cases.sites import TIMEOUT, same
 
@@ -25,7 +25,7 @@ class Record(NamedTuple):
     time_ms: int
 
 
-Writer = Callable[[Cluster, str, str, list[Record]], None]
+Writer = Callable[[ServerGroup, str, str, list[Record]], None]
 
 
 @contextlib.contextmanager
@@ -52,12 +52,12 @@ def build_go_programs() -> list[str]:
     return list(packages)
 
 
-def write_with_program(program: Dialogue, cluster: Cluster, topic: str, codec: str, records: list[Record]) -> None:
+def write_with_program(program: Dialogue, cluster: ServerGroup, topic: str, codec: str, records: list[Record]) -> None:
     words = [f"{record.key}:{record.value}:{record.time_ms}" for record in records]
     same(program.ask(" ".join([cluster.bootstrap, topic, codec, *words])), "ok")
 
 
-def write_with_kafka_python(cluster: Cluster, topic: str, codec: str, records: list[Record]) -> None:
+def write_with_kafka_python(cluster: ServerGroup, topic: str, codec: str, records: list[Record]) -> None:
     compression = None if codec == "none" else codec
     producer = kafka.KafkaProducer(bootstrap_servers=cluster.bootstrap, compression_type=compression, acks="all", linger_ms=5000)
 

@@ -1,6 +1,6 @@
 """Batches without a maximum timestamp that the broker must not rewrite, because a link has copied them."""
 
-from harness import Cluster
+from harness import ServerGroup
 from kafka_wire import batch_headers
 from link_cases.sites import Link, Site, eventually, same
 from migration.clients import assert_same, read
@@ -8,7 +8,7 @@ from migration.clients import assert_same, read
 from .topics import HOUR_MS, alter, append, create, wait_for_retention_check
 
 
-def link(kafka: Cluster, raftline: Site) -> None:
+def link(kafka: ServerGroup, raftline: Site) -> None:
     topic = "untimed"
     create(kafka, topic, retention_ms=HOUR_MS)
     append(kafka, topic, -1, count=100)

@@ -8,7 +8,7 @@ from confluent_kafka.admin import (
     ConfigEntry,
     ConfigResource,
 )
-from harness import Cluster
+from harness import ServerGroup
 from kafka_wire import build_batch, produce_batch
 from link_cases.sites import eventually
 from migration.clients import results
@@ -23,35 +23,35 @@ MAX_TIMESTAMP, EARLIEST_LOCAL = -3, -4
 CANARY_NAMES = (f"canary-{number}" for number in itertools.count())
 
 
-def new_admin(cluster: Cluster) -> AdminClient:
+def new_admin(cluster: ServerGroup) -> AdminClient:
     return AdminClient({"bootstrap.servers": cluster.bootstrap, "log_level": 0, "enable.metrics.push": False})
 
 
-def alter(cluster: Cluster, topics: list[str], configs: dict[str, object]) -> None:
+def alter(cluster: ServerGroup, topics: list[str], configs: dict[str, object]) -> None:
     admin = new_admin(cluster)
     entries = [ConfigEntry(name, str(value), incremental_operation=AlterConfigOpType.SET) for name, value in configs.items()]
     results(admin.incremental_alter_configs([ConfigResource("topic", topic, incremental_configs=entries) for topic in topics]))
 
 
-def create(cluster: Cluster, topic: str, partitions: int = 1, **configs: object) -> None:
+def create(cluster: ServerGroup, topic: str, partitions: int = 1, **configs: object) -> None:
     """Creates a topic, and waits until its leaders answer, because some old clients do not retry."""
     cluster.create(topic, partitions, **configs)
     eventually(lambda: {cluster.end(topic, partition) for partition in range(partitions)}, {0})
 
 
-def append(cluster: Cluster, topic: str, time_ms: int, count: int = 1, partition: int = 0) -> None:
+def append(cluster: ServerGroup, topic: str, time_ms: int, count: int = 1, partition: int = 0) -> None:
     """Writes a batch as a correct producer does: its header has the records' time."""
     batch = build_batch([b"correct"] * count, time_ms=time_ms)
     produce_batch(cluster, cluster.leader(topic, partition), topic, batch, first=partition)
 
 
-def move_to_bucket(cluster: Cluster, topics: list[str]) -> None:
+def move_to_bucket(cluster: ServerGroup, topics: list[str]) -> None:
     """Makes Raftline topics tiered, and waits until their records have left the leaders' disks."""
     alter(cluster, topics, {"remote.storage.enable": "true", "local.retention.ms": 1, "remote.copy.lag.ms": 1})
     eventually(lambda: [topic for topic in topics if list_offset(cluster, topic, EARLIEST_LOCAL) < cluster.end(topic)], [])
 
 
-def wait_for_retention_check(cluster: Cluster) -> None:
+def wait_for_retention_check(cluster: ServerGroup) -> None:
     """Waits until every broker has twice deleted an expired record. The first check may have begun before this call."""
     canary = next(CANARY_NAMES)
     partitions = range(cluster.size)

@@ -19,11 +19,6 @@ MEMORY_CAP = 2 << 30
 BATCH_BYTES = 900_000
 
 
-class CappedSite(TieredSite):
-    def launcher(self) -> list[str]:
-        return ["prlimit", f"--data={MEMORY_CAP}"]
-
-
 def write_large(site: TieredSite, partitions: int, count: int) -> None:
     """Writes `count` incompressible batches to each partition."""
     producer = Producer({**site.client_settings(), "enable.idempotence": True})
@@ -61,7 +56,8 @@ def stalled_consumers_of_many_partitions() -> None:
     """Their responses would need 12 GB."""
     partitions, connections = 40, 330
 
-    with MinIO() as store, CappedSite(store.flags()) as site, contextlib.ExitStack() as sockets:
+    launcher = ["prlimit", f"--data={MEMORY_CAP}"]
+    with MinIO() as store, TieredSite(store.flags(), launcher=launcher) as site, contextlib.ExitStack() as sockets:
         site.create_tiered(f"-p {partitions}", segment_bytes=8 << 20, local_retention_bytes=-2, local_retention_ms=3000, remote_copy_lag_ms=2000)
         write_large(site, partitions, 6)
         eventually(lambda: {part["local_start_offset"] for part in site.json(f"bucket status --topic {TOPIC}")[0]["partitions"]}, {6})

@@ -3,7 +3,6 @@
 import signal
 
 from link_cases.sites import eventually, same
-from object_stores import MinIO
 
 from .sites import (
     COUNT,

@@ -53,8 +53,8 @@ def record_objects(store: ObjectStore) -> list[str]:
 class TieredSite(Site):
     """A cluster without periodic backups, whose retention reacts quickly."""
 
-    def __init__(self, flags: dict[str, str], size: int = 1) -> None:
-        super().__init__(size)
+    def __init__(self, flags: dict[str, str], size: int = 1, **options: Any) -> None:
+        super().__init__(size, **options)
         self.flags |= {"cleanup-interval-ms": 200, "backup-interval-ms": 0, **flags}
 
     def diagnosis(self) -> str:
