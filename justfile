@@ -23,9 +23,9 @@ snapshots *selection:
 
 # Run a script of tests/clients, such as kcat, against three brokers
 clients name="" *arguments:
-    @[ -f "tests/clients/$1" ] || { echo "Name one of these scripts:" $(find tests/clients -maxdepth 1 -type f -executable -printf '%f\n' | sort) >&2; exit 2; }
+    @[ -n "$1" ] && [ -f tests/clients/*/"$1" ] || { echo "Name one of these scripts:" $(find tests/clients -mindepth 2 -maxdepth 2 -type f -executable -printf '%f\n' | sort) >&2; exit 2; }
     cargo build --bin raftlined --bin raftline
-    shift && tests/clients/{{ quote(name) }} "$@"
+    shift && tests/clients/*/{{ quote(name) }} "$@"
 
 # Run the simulator; `just sim --seed 7` prints one run
 sim *options:

@@ -16,7 +16,7 @@ import java.util.concurrent.atomic.AtomicLong;
 /**
  * RheaKV for benches/redis, with its memory store and otherwise its defaults: a fsynced log, and linearizable reads.
  *
- * <p>"server PEERS PORT DIRECTORY" runs one server. "load PEERS KEYS CLIENTS" sends the load of redis_go/load, and reports as that does.
+ * <p>"server PEERS PORT DIRECTORY" runs one server. "load PEERS KEYS CLIENTS" sends the load of programs/go/redis/load, and reports as that does.
  */
 public final class RheaLoad {
     private static final int PIPELINE = 100;

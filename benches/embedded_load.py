@@ -9,9 +9,9 @@ import statistics
 import time
 from typing import Any
 
-from harness import checked, wait_for  # type: ignore[import-not-found]
-from java import fetched_class_path  # type: ignore[import-not-found]
-from measuring import Process, say  # type: ignore[import-not-found]
+from support.harness import checked, wait_for  # type: ignore[import-not-found]
+from support.java import fetched_class_path  # type: ignore[import-not-found]
+from support.measuring import Process, say  # type: ignore[import-not-found]
 
 IN_FLIGHT = 256
 ROUNDS = 3

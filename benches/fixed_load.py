@@ -7,7 +7,7 @@ import contextlib
 import struct
 import time
 
-from harness import Cluster, Reader, text  # type: ignore[import-not-found]
+from support.harness import Cluster, Reader, text  # type: ignore[import-not-found]
 
 VALUE_BYTES = 1024
 TIMEOUT_SECONDS = 60

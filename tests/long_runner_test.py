@@ -306,7 +306,7 @@ class RealTable(unittest.TestCase):
     def test_core_paths_select_every_regular_step(self):
         crates = ("raft", "storage", "proto", "client", "tools", "broker/shard", "broker/services", "broker/node", "broker/formats/kafka")
 
-        for path in ("Cargo.lock", "tests/clients/harness.py", *(f"{crate}/src/lib.rs" for crate in crates)):
+        for path in ("Cargo.lock", "tests/clients/support/harness.py", *(f"{crate}/src/lib.rs" for crate in crates)):
             self.assertEqual(self.runner["touched_by"](path), self.runner["named"](["regular"]), path)
 
 

@@ -9,7 +9,7 @@ import subprocess
 from collections.abc import Iterator
 from typing import Any
 
-from harness import (  # type: ignore[import-not-found]
+from support.harness import (  # type: ignore[import-not-found]
     Cluster,
     needs_program,
     plain_environment,

@@ -5,7 +5,7 @@ import functools
 from collections.abc import Iterator
 from typing import Any
 
-from etcd_cluster import (  # type: ignore[import-not-found]
+from support.etcd_cluster import (  # type: ignore[import-not-found]
     TABLE,
     Brokers,
     EtcdMembers,

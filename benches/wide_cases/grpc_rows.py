@@ -5,8 +5,8 @@ import functools
 from collections.abc import Callable, Iterator
 from typing import Any
 
-from harness import Cluster, wait_for  # type: ignore[import-not-found]
-from kafka_wire import build_batch  # type: ignore[import-not-found]
+from support.harness import Cluster, wait_for  # type: ignore[import-not-found]
+from support.kafka_wire import build_batch  # type: ignore[import-not-found]
 
 from wide_cases.grpc_client import GrpcClient
 from wide_cases.rows import Contender, Row, cpu_clock, timed

@@ -5,7 +5,7 @@ import struct
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from harness import text, wait_for  # type: ignore[import-not-found]
+from support.harness import text, wait_for  # type: ignore[import-not-found]
 
 from wide_cases.kafka_site import ASSIGNMENT, TIMEOUT_MS, Action, Message, Site
 

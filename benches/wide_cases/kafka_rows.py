@@ -5,12 +5,12 @@ import functools
 from collections.abc import Iterator
 from typing import Any
 
-from harness import Cluster  # type: ignore[import-not-found]
-from java import VERSION, fetched_class_path  # type: ignore[import-not-found]
-from kafka_cluster import Kafka  # type: ignore[import-not-found]
-from kafka_comparison.servers import Server  # type: ignore[import-not-found]
-from kafka_schemas import load_apis  # type: ignore[import-not-found]
-from list_apis import pin_coordinators  # type: ignore[import-not-found]
+from kafka_protocol.kafka_comparison.servers import Server  # type: ignore[import-not-found]
+from kafka_protocol.list_apis import pin_coordinators  # type: ignore[import-not-found]
+from support.harness import Cluster  # type: ignore[import-not-found]
+from support.java import VERSION, fetched_class_path  # type: ignore[import-not-found]
+from support.kafka_cluster import Kafka  # type: ignore[import-not-found]
+from support.kafka_schemas import load_apis  # type: ignore[import-not-found]
 
 from wide_cases.kafka_apis import NOT_MEASURED, WORKLOADS, Workload
 from wide_cases.kafka_site import SIZES, TIMEOUT_MS, Site, Size

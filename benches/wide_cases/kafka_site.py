@@ -7,16 +7,16 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
-from harness import wait_for  # type: ignore[import-not-found]
-from kafka_comparison.servers import (  # type: ignore[import-not-found]
+from kafka_protocol.kafka_comparison.servers import (  # type: ignore[import-not-found]
     TRANSIENT_CODES,
     error_codes,
 )
-from kafka_schemas import (  # type: ignore[import-not-found]
+from support.harness import wait_for  # type: ignore[import-not-found]
+from support.kafka_schemas import (  # type: ignore[import-not-found]
     decode_response,
     encode_request,
 )
-from kafka_wire import build_batch  # type: ignore[import-not-found]
+from support.kafka_wire import build_batch  # type: ignore[import-not-found]
 
 type Message = dict[str, Any]
 type Action = Callable[[], object]

@@ -5,7 +5,7 @@ import functools
 from collections.abc import Iterator
 from typing import Any
 
-from redis_cluster import (  # type: ignore[import-not-found]
+from support.redis_cluster import (  # type: ignore[import-not-found]
     DURABLE,
     TABLE,
     Brokers,

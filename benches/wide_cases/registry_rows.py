@@ -6,7 +6,7 @@ import http.client
 import json
 from collections.abc import Iterator
 
-from harness import Cluster  # type: ignore[import-not-found]
+from support.harness import Cluster  # type: ignore[import-not-found]
 
 from wide_cases.rows import Contender, Row, cpu_clock, timed
 

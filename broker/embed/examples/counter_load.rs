@@ -1,6 +1,6 @@
-//! Counters with a load generator, for `benches/library` and `tests/clients/library`. `benches/JRaftCounter.java` is
-//! its counterpart. The arguments are those of `ordered_store`, and optionally `--bucket URL` after the founders.
-//! Each line of input gets one line of JSON.
+//! Counters with a load generator, for `benches/library` and `tests/clients/library/library`.
+//! `benches/JRaftCounter.java` is its counterpart. The arguments are those of `ordered_store`, and optionally
+//! `--bucket URL` after the founders. Each line of input gets one line of JSON.
 //!
 //! | line | effect |
 //! | --- | --- |

@@ -1,5 +1,5 @@
-//! The node of the long check `tests/clients/range_store`. It serves the Unix socket `DIRECTORY.socket`, and answers
-//! each line with a JSON object that has one of these fields:
+//! The node of the long check `tests/clients/library/range_store`. It serves the Unix socket `DIRECTORY.socket`, and
+//! answers each line with a JSON object that has one of these fields:
 //!
 //! - `ok`: the result.
 //! - `refused`: an error, after which a single write is not applied.

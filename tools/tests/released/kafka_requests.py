@@ -13,8 +13,8 @@ import time
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[3] / "tests/clients"))
 
-from harness import Reader, text
-from kafka_wire import PRODUCE, crc32c, partition_count, varint
+from support.harness import Reader, text
+from support.kafka_wire import PRODUCE, crc32c, partition_count, varint
 
 INCREMENTAL_ALTER_CONFIGS = 44
 BROKER_RESOURCE = 4

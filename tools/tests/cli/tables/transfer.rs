@@ -1,4 +1,4 @@
-//! `raftline table export` and `import`. `tests/clients/table_transfer` adds real servers as sources.
+//! `raftline table export` and `import`. `tests/clients/tables/table_transfer` adds real servers as sources.
 
 use crate::common::Broker;
 use raftline_client::{RedisReply, RedisTable};

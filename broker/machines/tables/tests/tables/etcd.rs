@@ -1,5 +1,5 @@
-//! Tests a table's state machine over an in-memory log. `tests/clients/etcd_differential` compares its answers to
-//! single requests with etcd's; these tests cover commits, failovers, compaction and limits.
+//! Tests a table's state machine over an in-memory log. `tests/clients/tables/etcd_differential` compares its answers
+//! to single requests with etcd's; these tests cover commits, failovers, compaction and limits.
 
 mod budgets;
 mod commits;

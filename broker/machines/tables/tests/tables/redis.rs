@@ -1,5 +1,5 @@
-//! Tests a region's state machine over an in-memory log. `tests/clients/redis_differential` compares its replies with
-//! Valkey's; these tests cover records, commits, failovers, expiry, limits and splits.
+//! Tests a region's state machine over an in-memory log. `tests/clients/tables/redis_differential` compares its replies
+//! with Valkey's; these tests cover records, commits, failovers, expiry, limits and splits.
 
 mod budgets;
 mod databases;

@@ -1,0 +1,1 @@
+"""The suites that compare Raftline's requests and tools with Kafka's."""

@@ -1,0 +1,1 @@
+"""The fixtures and helpers that the suites and the benchmarks share."""

@@ -1,0 +1,1 @@
+"""The suites for links, migrations, tiered storage and backups."""
