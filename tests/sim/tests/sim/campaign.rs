@@ -14,7 +14,7 @@ const RUNS_MAX: u64 = 1000;
 #[test]
 fn a_short_campaign_upholds_every_property() {
     let seeds: Vec<u64> = (0..54).collect();
-    let hints = [80, 96, 99, 124, 184, 203, 211];
+    let hints = [70, 80, 96, 97, 99, 116, 124, 190, 203, 821];
 
     must_pass(Workload::Standard, &seeds, &hints);
 }
@@ -88,9 +88,14 @@ fn search_for_missing_marks(summary: &mut Summary, candidates: impl Iterator<Ite
             return;
         }
 
-        // This mark is very rare, and only a run with a share group can reach it.
+        // The rarest marks need a part that few runs have.
         let plan = summary.workload.plan(seed);
-        if missing == [Mark::QueueFenced] && plan.upkeep.shares.is_none() {
+        let is_reachable = |mark: &Mark| match mark {
+            Mark::QueueFenced => plan.upkeep.shares.is_some(),
+            Mark::TableReloaded => plan.upkeep.table.is_some(),
+            _ => true,
+        };
+        if !missing.iter().any(is_reachable) {
             continue;
         }
 
