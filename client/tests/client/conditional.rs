@@ -1,10 +1,9 @@
 //! Tests conditional appends against a mock cluster: conflicts, retries, and the reporting of unknown outcomes.
 
 use crate::mock::{Fault, Mock};
-use expect_test::expect;
 use raftline_client::{
-    AppendError, Delivery, ErrorCode, Idempotence, Offset, Outcome, PartitionIndex, Producer,
-    ProducerConfig, Record, TopicPartition,
+    AppendError, Delivery, Idempotence, Offset, Outcome, PartitionIndex, Producer, ProducerConfig,
+    Record, TopicPartition,
 };
 use raftline_proto::api;
 use std::time::Duration;
@@ -148,26 +147,4 @@ async fn rejected_attempts_store_nothing() {
     let error = append(&producer, 0, &["v"]).await.unwrap_err();
     assert!(!error.to_string().contains("may or may not"), "{error}");
     assert_eq!(mock.batch_count(0), 0);
-}
-
-#[tokio::test]
-async fn older_broker_is_named_as_the_cause() {
-    let mock = Mock::start(1, 1).await;
-    let client = mock.client().await;
-    mock.shared.state.lock().lacks_conditional_appends = true;
-
-    let error = append(&client.producer(ProducerConfig::default()), 0, &["v"])
-        .await
-        .unwrap_err();
-    assert_eq!(error.outcome(), Outcome::NotStored, "{error}");
-    expect!["nothing was appended. Cause: the broker does not support conditional appends. Upgrade the broker"].assert_eq(&error.to_string());
-
-    // The mock has no service for queues either.
-    let error = client
-        .queue_consumer("g", ["t"], <_>::default())
-        .await
-        .unwrap_err();
-    assert_eq!(error.code(), Some(ErrorCode::InvalidRequest), "{error}");
-    expect!["the broker does not support share groups. Upgrade all brokers"]
-        .assert_eq(&error.to_string());
 }

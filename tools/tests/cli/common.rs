@@ -156,6 +156,11 @@ impl Broker {
 
     /// Starts the broker with its data and extra flags, asserts that it fails to start, and returns its stderr.
     pub fn refuses_to_start_with(&self, more: &[&str]) -> String {
+        self.exits_with(1, more)
+    }
+
+    /// Starts the broker with its data and extra flags, asserts its exit status, and returns its stderr.
+    pub fn exits_with(&self, code: i32, more: &[&str]) -> String {
         // A cluster of its own keeps this attempt apart from the broker's process and log.
         let mut attempt = Cluster::unstarted(RAFTLINE, "refused", 1);
         attempt.launch(NODE, self.command("", "error").args(more));
@@ -164,7 +169,7 @@ impl Broker {
         let log = attempt.log(NODE);
         assert_eq!(
             status.code(),
-            Some(1),
+            Some(code),
             "it should have refused to start: {log}"
         );
         log

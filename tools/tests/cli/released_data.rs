@@ -310,8 +310,8 @@ fn an_old_directory_stays_unchanged_without_the_flag() {
         unpack(release, broker.data());
         let before = contents(broker.data());
 
-        for flags in [&FLAGS[..], &["--check"]] {
-            let refusal = broker.refuses_to_start_with(flags);
+        for (flags, status) in [(&FLAGS[..], 1), (&["--check"], 2)] {
+            let refusal = broker.exits_with(status, flags);
             assert!(refusal.contains(&format!("level {level},")), "{refusal}");
 
             let finalize = refusal.find("cluster upgrade finalize").expect(&refusal);
@@ -337,26 +337,45 @@ fn a_directory_of_the_first_release_needs_all_its_peers() {
 
 #[test]
 fn an_identity_file_that_lags_its_metadata_needs_no_flag() {
-    let mut broker = Broker::unstarted();
-    unpack("afb9fc2e", broker.data());
+    let mut broker = start_on("afb9fc2e", &[]);
     let identity = broker.data().join("data/identity");
-    let outdated = std::fs::read(&identity).unwrap();
-
-    broker.start_again(&[&FLAGS[..], &[UPGRADE]].concat());
-    wait_for_level(&broker, 17);
+    let read_identity = || std::fs::read_to_string(&identity).unwrap();
+    eventually_contains("feature-level = 17", read_identity);
     broker.kill();
 
-    std::fs::write(&identity, outdated).unwrap();
-    broker.start_again(&FLAGS);
+    // A crash between the metadata's upgrade and the next save of this file leaves it like this.
+    let lagging = read_identity().replace("feature-level = 17", "feature-level = 16");
+    let (_, body) = lagging.split_once('\n').unwrap();
+    let mut crc = flate2::Crc::new();
+    crc.update(&6_u32.to_le_bytes());
+    crc.update(body.as_bytes());
+    let header = format!("raftline identity, format 6, crc {:08x}", crc.sum());
+    std::fs::write(&identity, format!("{header}\n{body}")).unwrap();
+
+    broker.start_again(&FLAGS[1..]);
     has_topics_and_groups(&broker);
+}
+
+/// Starts the survivor of a cluster that was recovered at feature level 15. It never becomes healthy, because its
+/// partitions still name replicas on the lost brokers.
+pub fn start_recovered() -> Broker {
+    let mut broker = Broker::unstarted();
+    unpack("35f1a8a0-recovered", broker.data());
+    broker.start_no_wait(&[&FLAGS[..], &[UPGRADE, "--shards", "2"]].concat());
+    wait_for_level(&broker, 17);
+    broker
 }
 
 #[test]
 fn a_topic_that_follows_a_recovery_at_feature_level_15_keeps_its_records() {
-    opens_whole("35f1a8a0-recovered", |broker| {
-        let values = broker.text(&["consume", "later", "--until-end"], b"");
-        assert_eq!(values, "kept\n");
-    });
+    let values = |broker: &Broker| broker.text(&["consume", "later", "--until-end"], b"");
+    let mut broker = start_recovered();
+    assert_eq!(values(&broker), "kept\n");
+
+    broker.kill();
+    broker.start_no_wait(&FLAGS[1..]);
+    wait_for_level(&broker, 17);
+    assert_eq!(values(&broker), "kept\n");
 }
 
 fn wait_for_level(broker: &Broker, level: u32) {

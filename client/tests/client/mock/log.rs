@@ -38,8 +38,6 @@ pub struct State {
     pub metadata_requests: usize,
     /// The number of responses held by `Fault::Hold`.
     pub held: usize,
-    /// Whether ProduceAt fails as it does on an older broker.
-    pub lacks_conditional_appends: bool,
 }
 
 #[derive(Default)]

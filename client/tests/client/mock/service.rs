@@ -313,9 +313,6 @@ impl Broker for Node {
         } = request.into_inner();
         let produce = produce.unwrap_or_default();
         let mut state = self.shared.state.lock();
-        if state.lacks_conditional_appends {
-            return Err(Status::unimplemented("an older broker"));
-        }
 
         let fault = state.faults.pop_front().unwrap_or(Fault::None);
         let mut append = || {

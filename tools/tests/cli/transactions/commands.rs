@@ -1,7 +1,7 @@
 //! Tests the commands and console views that show or end transactions.
 
 use crate::common::{Broker, eventually_contains};
-use crate::released_data::start_on;
+use crate::released_data::start_recovered;
 use crate::transactions::{committed, in_time, producer, start, write};
 use crate::wording::{assert_wording, masked, without_numbers};
 use raftline_client::*;
@@ -243,7 +243,7 @@ async fn operator_lists_describes_and_aborts_a_transaction() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn transaction_that_a_recovery_at_feature_level_15_lost_is_found_and_aborted() {
-    let broker = start_on("35f1a8a0-recovered", &[]);
+    let broker = start_recovered();
     let text = |line: &str| broker.text(&words(line), b"");
     let hanging = || broker.json(&words("transaction find-hanging"), b"");
 

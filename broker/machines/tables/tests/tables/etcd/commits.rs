@@ -111,16 +111,22 @@ fn over_the_quota_only_writes_that_do_not_grow_the_table_pass() {
 #[test]
 fn a_change_that_does_not_fit_one_batch_is_rejected_whole() {
     let mut world = World::new();
-    let long = "k".repeat(1 << 20);
-    world.run((0..11).map(|number| put(&format!("{number}{long}"), "")));
+    let long = "v".repeat(1 << 20);
+    world.run((0..11).map(|number| put(&number.to_string(), &long)));
 
-    let all = DeleteRangeRequest {
-        key: bytes("\0"),
-        range_end: bytes("\0"),
-        prev_kv: false,
+    // The request is small, but the change repeats every value.
+    let rewrite = |number: u32| RequestOp {
+        request: Some(request_op::Request::RequestPut(PutRequest {
+            ignore_value: true,
+            ..put_request(&number.to_string(), "")
+        })),
+    };
+    let all = TxnRequest {
+        success: (0..11).map(rewrite).collect(),
+        ..TxnRequest::default()
     };
     assert_eq!(
-        world.ask(Operation::DeleteRange(all)),
+        world.ask(Operation::Txn(all)),
         Err(TableError::ChangeTooLarge)
     );
     assert_eq!((world.table.usage().keys, world.revision()), (11, 12));
