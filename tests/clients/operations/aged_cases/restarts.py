@@ -19,10 +19,10 @@ def recreated_topic() -> None:
         # A killed broker might not remember that the topic's creation was committed.
         site.stop(4)
         site.stop(5)
-        site.ok("topic delete orders")
-        site.ok("topic create orders")
+        site.refuses("topic delete orders", "is pending")
+        site.refuses("topic create orders", "is pending")
 
-        # Brokers 4 and 5 are a majority of the deleted topic's replicas, and cannot learn of the deletion.
+        # Brokers 4 and 5 are a majority of the topic's replicas, and cannot learn of the deletion.
         for broker in (1, 2, 3):
             site.kill(broker)
         site.start(4)
@@ -37,16 +37,16 @@ def recreated_topic() -> None:
         eventually(lambda: elected_leader() is not None)
         leader = elected_leader() or 4
 
-        acknowledged = []
+        # These writes precede the deletion's end, so they may succeed. The next topic must not have them.
         for number in range(RECORDS):
             with contextlib.suppress(AssertionError):
-                offset = produce_batch(site, leader, "orders", build_batch([str(number).encode()]))
-                acknowledged.append(f"{offset}:{number}")
+                produce_batch(site, leader, "orders", build_batch([str(number).encode()]))
 
         for broker in (1, 2, 3):
             site.start(broker)
         site.wait_until_ready()
         site.wait_until_healthy()
 
+        site.ok("topic create orders")
         site.produce("orders", "new")
-        same(site.records("orders"), [*acknowledged, f"{len(acknowledged)}:new"])
+        same(site.records("orders"), ["0:new"])
