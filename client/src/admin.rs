@@ -35,7 +35,6 @@ use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use raftline_proto::api;
 use raftline_proto::ids::{NodeId, Offset, PartitionIndex};
-use raftline_proto::ordering::Order;
 use raftline_proto::time::Timestamp;
 use std::any::Any;
 use std::future::Future;
@@ -654,7 +653,7 @@ impl Admin {
             Recipient::Controller | Recipient::AnyBroker | Recipient::Coordinator(_) => known
                 .or_else(|| {
                     let mut candidates = self.cluster.candidates(None);
-                    candidates.order_by_key(|address| Some(address.as_str()) == silent);
+                    candidates.sort_by_key(|address| Some(address.as_str()) == silent);
                     candidates.into_iter().next()
                 })?,
         };

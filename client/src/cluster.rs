@@ -10,7 +10,6 @@ use crate::wire::Convert;
 use parking_lot::RwLock;
 use raftline_proto::api;
 use raftline_proto::ids::{NodeId, Term};
-use raftline_proto::ordering::{CollectOrdered, Order};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -236,7 +235,7 @@ fn merge(old: &View, reply: api::MetadataReply) -> View {
         .map(|broker| broker.grpc_address.clone());
 
     // A broker that sees at least half of the cluster as down is probably partitioned itself.
-    let down = Some(down.collect_set())
+    let down = Some(down.collect::<BTreeSet<_>>())
         .filter(|down| down.len() * 2 < count)
         .unwrap_or_default();
 
@@ -247,7 +246,7 @@ fn merge(old: &View, reply: api::MetadataReply) -> View {
             .brokers
             .into_iter()
             .map(|broker| (NodeId(broker.node), broker.grpc_address))
-            .collect_map(),
+            .collect(),
         controller: reply.coordinator_node.map(NodeId),
         ..View::default()
     };
@@ -267,7 +266,7 @@ fn merge(old: &View, reply: api::MetadataReply) -> View {
             .get(&topic.name)
             .filter(|known| known.id == topic.id);
         let mut partitions = topic.partitions;
-        partitions.order_by_key(|partition| partition.partition);
+        partitions.sort_by_key(|partition| partition.partition);
 
         let partitions = partitions.into_iter().enumerate().map(|(index, heard)| {
             let heard = PartitionView {

@@ -10,7 +10,6 @@ use crate::limits::{METADATA_ATTEMPT_TIMEOUT, METADATA_HEDGE_DELAY, SILENCE_MAX}
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use raftline_proto::api;
-use raftline_proto::ordering::{CollectOrdered, Order};
 use std::collections::{BTreeSet, HashMap};
 use std::future::Future;
 use std::sync::Arc;
@@ -154,7 +153,7 @@ impl Cluster {
         }
 
         let view = self.view();
-        all.order_by_key(|address| view.down.contains(address));
+        all.sort_by_key(|address| view.down.contains(address));
         all
     }
 }
@@ -208,7 +207,7 @@ fn brokers_to_query(reply: &api::MetadataReply) -> Vec<String> {
     let leaderless = partitions.filter(|partition| partition.leader_node.is_none());
     let nodes: BTreeSet<u32> = leaderless
         .flat_map(|partition| partition.replicas.iter().copied())
-        .collect_set();
+        .collect();
     let knowing = |broker: &&api::BrokerInfo| {
         let may_know = nodes.contains(&broker.node) || reply.coordinator_node.is_none();
         may_know && broker.node != reply.answering_node

@@ -29,7 +29,6 @@ use futures_util::{Stream, stream};
 use membership::{MemberCommand, Membership, MembershipUpdate};
 use pending_rebalance::PendingRebalance;
 use raftline_proto::ids::{Offset, PartitionIndex};
-use raftline_proto::ordering::CollectOrdered;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -345,7 +344,7 @@ impl GroupConsumer {
 
     fn restart(&mut self, topic: &str, partition: PartitionIndex, start: StartAt) {
         let replaced = TopicPartition::new(topic, partition);
-        self.forget(&std::iter::once(replaced.clone()).collect_set());
+        self.forget(&std::iter::once(replaced.clone()).collect());
         self.committing = None;
         self.consumer.assign(topic, partition, start);
         self.reading.insert(replaced);
@@ -446,8 +445,7 @@ impl GroupConsumer {
                 self.report_owned(round).await
             }
             MembershipUpdate::Assigned { round, partitions } if round != self.round => {
-                let revoked: BTreeSet<_> =
-                    self.reading.difference(&partitions).cloned().collect_set();
+                let revoked: BTreeSet<_> = self.reading.difference(&partitions).cloned().collect();
                 if !revoked.is_empty() {
                     self.start_rebalance(RebalanceKind::Revoking, revoked);
                     return Ok(());
@@ -455,7 +453,7 @@ impl GroupConsumer {
 
                 // Release the revoked partitions before the slow lookup of the new offsets.
                 self.report_owned(self.round).await;
-                let added = partitions.difference(&self.reading).cloned().collect_set();
+                let added = partitions.difference(&self.reading).cloned().collect();
                 self.start_reading(added).await?;
                 self.has_joined = true;
                 self.report_owned(round).await;
@@ -560,7 +558,7 @@ impl GroupConsumer {
         }
         self.committed.extend(known.clone());
 
-        let starts: Positions = new.into_iter().zip(starts).collect_map();
+        let starts: Positions = new.into_iter().zip(starts).collect();
         self.read.extend(starts.clone());
         for (partition, offset) in known.into_iter().chain(starts) {
             self.consumer.assign(
@@ -571,7 +569,7 @@ impl GroupConsumer {
             self.reading.insert(partition);
         }
 
-        self.start_rebalance(RebalanceKind::Assigned, added.into_iter().collect_set());
+        self.start_rebalance(RebalanceKind::Assigned, added.into_iter().collect());
         Ok(())
     }
 
@@ -679,7 +677,7 @@ impl GroupConsumer {
         let raft_groups = offsets
             .keys()
             .filter_map(|it| Some((it.clone(), self.consumer.raft_group(it)?)))
-            .collect_map();
+            .collect();
 
         (
             MemberCommand::Commit {
@@ -707,7 +705,7 @@ impl GroupConsumer {
 
         processed
             .filter(|(partition, next)| self.committed.get(partition) != Some(next))
-            .collect_map()
+            .collect()
     }
 }
 

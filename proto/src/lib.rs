@@ -1,4 +1,4 @@
-//! Raftline's shared data types: ids, units and all byte layouts, without any behaviour.
+//! Raftline's formats: ids, units and all byte layouts, with their encoders and decoders.
 //!
 //! Without features, this crate is `no_std`, reads no clock and does no I/O. The pure crates (`raft`, `broker/shard`)
 //! use it that way. The feature `std` adds compression, `tables` adds the messages of state machines, `grpc` adds the
@@ -19,7 +19,6 @@ pub mod batch;
 pub mod command;
 pub mod cursor;
 pub mod entry;
-pub mod group_map;
 #[cfg(feature = "json")]
 mod json;
 pub mod limits;
@@ -27,7 +26,6 @@ pub mod link_state;
 pub mod links;
 pub mod manifest;
 pub mod metadata;
-pub mod ordering;
 pub mod payload;
 pub mod producers;
 pub mod record_time;

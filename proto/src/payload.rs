@@ -75,7 +75,6 @@ use crate::ids::{
 };
 use crate::limits;
 use crate::metadata::{BrokerRecord, MetadataRecord, PLAINTEXT};
-use crate::ordering::CollectOrdered;
 use alloc::borrow::ToOwned;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
@@ -460,7 +459,7 @@ fn get_record(reader: &mut Reader<'_>) -> Result<MetadataRecord, PayloadError> {
                 TAG_BROKER => BTreeMap::new(),
                 TAG_BROKER_WITH_KAFKA => {
                     let address = reader.text(limits::TEXT_BYTES_MAX)?;
-                    core::iter::once((PLAINTEXT.to_owned(), address)).collect_map()
+                    core::iter::once((PLAINTEXT.to_owned(), address)).collect()
                 }
                 _ => get_listeners(reader)?,
             },

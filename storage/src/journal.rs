@@ -33,7 +33,7 @@ use jobs::{JobOutcome, JournalTask};
 use lap_writer::LapWriter;
 use layout::HalfHeader;
 use parking_lot::Mutex;
-use raftline_proto::group_map::GroupMap;
+use raftline_collections::GroupMap;
 use raftline_proto::ids::{GroupId, Incarnation};
 use raftline_proto::time::Monotonic;
 use residue::Residue;

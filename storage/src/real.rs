@@ -8,7 +8,7 @@ use crate::mounts;
 use crate::segment::SEGMENT_HEADER_BYTES;
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
-use raftline_proto::ordering::Order;
+use raftline_collections::Order;
 use raftline_proto::time::Timestamp;
 use rustix::buffer::spare_capacity;
 use smallvec::SmallVec;

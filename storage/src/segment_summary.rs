@@ -2,11 +2,11 @@
 
 use crate::recover::Frame;
 use bytes::Bytes;
+use raftline_collections::Order;
 use raftline_proto::batch::{self, BatchHeader, marker};
 use raftline_proto::entry::{EntryHeader, EntryKind};
 use raftline_proto::ids::{Index, ProducerId};
 use raftline_proto::limits::BATCHES_REMEMBERED;
-use raftline_proto::ordering::Order;
 use raftline_proto::transactions::{Marker, Outcome, Serial};
 use std::collections::{BTreeMap, VecDeque};
 

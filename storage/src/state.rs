@@ -16,9 +16,8 @@ pub use record::SlotError;
 
 use crate::disk::{Disk, DiskFile};
 use floors::Floors;
-use raftline_proto::group_map::GroupMap;
+use raftline_collections::{CollectOrdered, GroupMap};
 use raftline_proto::ids::{GroupId, HardState, Index, Position, Term};
-use raftline_proto::ordering::CollectOrdered;
 use record::StateChange;
 pub(crate) use rewrite::Rewrite;
 use slot_file::{SlotFile, Written};

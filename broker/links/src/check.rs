@@ -11,11 +11,11 @@ use crate::settings::{Job, Selection, identify_source, to_record};
 use crate::topics::count;
 use crate::{access, groups, schemas, topics};
 use raftline_admin::links::LinkError;
+use raftline_collections::{CollectOrdered, Order};
 use raftline_coordinators::consumer_groups::types::ListGroups;
 use raftline_kafka_client::{ClientError, CommittedOffset, ConfigSource, GroupListing, Stability};
 use raftline_proto::access::ScramMechanism;
 use raftline_proto::link_api::{CheckLinkRequest, CheckLinkResponse, SourceTopic};
-use raftline_proto::ordering::{CollectOrdered, Order};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

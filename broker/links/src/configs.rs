@@ -1,9 +1,9 @@
 //! Translates a source topic's configs, and reports those that its copy does not get.
 
 use crate::problems::{Problem, Problems, Severity, error, problem, warning};
+use raftline_collections::CollectOrdered;
 use raftline_kafka_client::{ConfigEntry, ConfigSource};
 use raftline_proto::limits::BATCH_BYTES_MAX;
-use raftline_proto::ordering::CollectOrdered;
 use raftline_shard::topic_configs::Settings;
 use raftline_shard::topic_configs::links::copied_configs;
 use std::collections::BTreeMap;

@@ -14,6 +14,7 @@ use crate::settings::Job;
 use crate::statuses::Statuses;
 use crate::topics;
 use histories::Candidate;
+use raftline_collections::CollectOrdered;
 use raftline_kafka_client::{
     ClientError, CommittedOffset, ErrorCode, GroupListing, OffsetKind, Outcomes, Stability,
     TopicPartition,
@@ -21,7 +22,6 @@ use raftline_kafka_client::{
 use raftline_machines::links::offsets::Barrier;
 use raftline_proto::ids::{GroupId, Offset};
 use raftline_proto::links::CopyPhase;
-use raftline_proto::ordering::CollectOrdered;
 use raftline_shard::image::TopicImage;
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -12,9 +12,9 @@ use crate::promotion::Scope;
 use crate::settings::Selection;
 use crate::topics;
 use raftline_admin::links::report::BrokerLinks;
+use raftline_collections::CollectOrdered;
 use raftline_proto::ids::GroupId;
 use raftline_proto::links::LinkRecord;
-use raftline_proto::ordering::CollectOrdered;
 use raftline_services::inquiry::Inquiry;
 use std::collections::BTreeSet;
 

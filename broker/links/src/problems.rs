@@ -3,10 +3,10 @@
 use crate::limits::PROBLEMS_PER_CODE_MAX;
 use raftline_admin::links::LinkError;
 pub(crate) use raftline_admin::links::report::{Problem, Severity};
+use raftline_collections::CollectOrdered;
 use raftline_common::untrusted::excerpt;
 use raftline_kafka_client::{ClientError, ErrorCode};
 use raftline_proto::link_api as api;
-use raftline_proto::ordering::CollectOrdered;
 use std::collections::BTreeMap;
 use std::fmt::Display;
 

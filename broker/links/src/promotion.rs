@@ -10,9 +10,9 @@ use crate::settings::Job;
 use crate::statuses::Statuses;
 use crate::{access, final_schemas, topics};
 use raftline_admin::links::status::PartitionStatus;
+use raftline_collections::Order;
 use raftline_kafka_client::{GroupListing, OffsetKind, Stability};
 use raftline_proto::ids::Offset;
-use raftline_proto::ordering::Order;
 use raftline_shard::image::{MetadataImage, TopicImage};
 use std::sync::Arc;
 

@@ -14,6 +14,7 @@ use super::machines::threads::Pool;
 use super::machines::{MachineKind, Machines, NotSubmitted};
 use crate::limits::{DESCRIPTIONS_AT_ONCE, SMALL_OFFSET_FETCH_MAX};
 use commit_counts::Commits;
+use raftline_collections::Order;
 use raftline_coordinators::consumer_groups::limits::{GroupsConfig, MetadataSource};
 use raftline_coordinators::consumer_groups::types::{
     Answer, GroupError, GroupRequest, GroupResponse, ListGroups,
@@ -24,7 +25,6 @@ use raftline_machines::machine::Freshness;
 use raftline_peer::forwarding::CoordinatedGroups;
 use raftline_proto::ids::{GroupId, NodeId};
 use raftline_proto::metadata::PartitionRecord;
-use raftline_proto::ordering::Order;
 use raftline_shard::controller::internal_topics::GROUPS;
 use raftline_shard::image::TopicImage;
 use std::sync::Arc;

@@ -27,12 +27,12 @@ pub use settings::{Compatibility, Mode, Settings};
 
 use super::cluster::Cluster;
 use crate::limits;
+use raftline_collections::CollectOrdered;
 use raftline_common::clock::Clock;
 use raftline_engine::threads::controller::{Reason, Refused};
 use raftline_engine::view::NodeView;
 use raftline_proto::ids::SchemaId;
 use raftline_proto::metadata::{Schema, SchemaReference};
-use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::time::Monotonic;
 use raftline_schemas::avro::resolve_references;
 use raftline_schemas::{Language, ParsedSchema, Reference, SchemaError, Validation, protobuf};

@@ -34,10 +34,10 @@ use crate::limits::{FORWARDED_ANSWERS_BYTES, TABLE_REQUEST_TIMEOUT};
 use futures_util::FutureExt as _;
 
 use futures_util::future::BoxFuture;
+use raftline_collections::Order;
 use raftline_engine::telemetry::counters::Count;
 use raftline_machines::machine::RuntimeConfig;
 use raftline_proto::ids::{GroupId, NodeId};
-use raftline_proto::ordering::Order;
 use raftline_proto::table::{Usage, UsageRequest};
 use raftline_proto::time::Monotonic;
 use raftline_shard::image::TopicImage;

@@ -14,8 +14,8 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
+use raftline_collections::CollectOrdered;
 use raftline_proto::ids::{BootId, GroupId, NodeId};
-use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::time::{Monotonic, Now, Timestamp};
 
 /// The content of one heartbeat.

@@ -7,7 +7,6 @@ use crate::wire::Convert;
 use raftline_proto::access::{Acl, Operation, QuotaRate, Resource};
 use raftline_proto::api;
 #[cfg(feature = "security")]
-use raftline_proto::ordering::CollectOrdered;
 #[cfg(feature = "security")]
 use raftline_security::{Secret, random_bytes, scram};
 use std::net::IpAddr;
@@ -53,7 +52,7 @@ impl Admin {
 
         let request = &api::SetUserRequest {
             name: user.to_owned(),
-            credentials: credentials.collect_map(),
+            credentials: credentials.collect(),
         };
 
         self.request(

@@ -8,7 +8,6 @@ use crate::limits::OVERVIEW_TIMEOUT;
 use crate::wire::Convert;
 use futures_util::FutureExt as _;
 use raftline_proto::api::MetadataRequest;
-use raftline_proto::ordering::CollectOrdered;
 use std::collections::{BTreeSet, HashMap};
 use tokio::task::JoinSet;
 
@@ -74,7 +73,7 @@ fn merge_responses(answers: Vec<ClusterMetadata>) -> ClusterMetadata {
         .iter()
         .filter(|broker| broker.alive)
         .map(|broker| broker.node)
-        .collect_set();
+        .collect();
 
     let own_terms: HashMap<(u32, u64), u64> = answers
         .iter()

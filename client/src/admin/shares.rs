@@ -10,7 +10,6 @@ use crate::wire::Convert;
 use raftline_proto::api;
 use raftline_proto::ids::{Offset, PartitionIndex};
 use raftline_proto::limits::MESSAGE_BYTES_MAX;
-use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::queues::{self as pb, queues_client::QueuesClient};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -92,7 +91,7 @@ impl Admin {
         let starts: BTreeMap<_, _> = progress
             .into_iter()
             .map(|it| (it.partition, it.start_offset))
-            .collect_map();
+            .collect();
 
         let targets = match to {
             StartAt::Offset(offset) => self.check_offset_in_range(&partitions, offset).await?,

@@ -11,7 +11,6 @@ use crate::limits::{GROUP_REQUEST_TIMEOUT, HOLD_PAUSE, LEAVE_TIMEOUT};
 use crate::record::TopicPartition;
 use crate::wire::Convert;
 use raftline_proto::api;
-use raftline_proto::ordering::CollectOrdered;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -381,7 +380,7 @@ impl Membership {
         };
 
         let partitions: BTreeSet<TopicPartition> =
-            flatten_partitions(&reply.assignment.clone().convert()).collect_set();
+            flatten_partitions(&reply.assignment.clone().convert()).collect();
         if self.assigned.as_deref() != Some(&partitions) {
             self.owned.extend(partitions.iter().cloned());
             let partitions = Arc::new(partitions);

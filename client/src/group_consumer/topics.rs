@@ -3,7 +3,6 @@
 use super::GroupConsumer;
 use super::membership::MemberCommand;
 use crate::error::GroupConsumeError;
-use raftline_proto::ordering::CollectOrdered;
 use std::collections::BTreeSet;
 
 impl GroupConsumer {
@@ -16,7 +15,7 @@ impl GroupConsumer {
         &mut self,
         topics: impl IntoIterator<Item = impl Into<String>>,
     ) -> Result<(), GroupConsumeError> {
-        let topics: BTreeSet<String> = topics.into_iter().map(Into::into).collect_set();
+        let topics: BTreeSet<String> = topics.into_iter().map(Into::into).collect();
         let sent = self.commands.send(MemberCommand::Subscribe(topics)).await;
         sent.map_err(|_| GroupConsumeError::Stopped {
             group: self.group.clone(),

@@ -1,8 +1,8 @@
 //! Reads keys, certificates, passwords and configuration from files. Errors never quote a file's contents.
 
 use crate::Secret;
-use crate::text;
 use crate::trust::version_1_public_key;
+use raftline_text as text;
 use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;

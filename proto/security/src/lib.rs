@@ -1,7 +1,7 @@
 //! The TLS and SASL building blocks that clients and brokers share. This crate stores no users or ACLs, and authorises
 //! no request.
 //!
-//! In reading order: [`text`] (encodings), [`files`] (key and certificate files), [`trust`] (verifying certificates),
+//! In reading order: [`files`] (key and certificate files), [`trust`] (verifying certificates),
 //! [`resolver`] (DNS), [`tls`], [`sasl`] (the single-message mechanisms), [`scram`].
 //! The feature `broker` adds `certificate` (parsing), `mapping` (from a subject to a user), `tokens` (JWTs), and `dev`
 //! (development certificates).
@@ -21,7 +21,6 @@ pub mod resolver;
 mod ring_ciphers;
 pub mod sasl;
 pub mod scram;
-pub mod text;
 pub mod tls;
 #[cfg(feature = "broker")]
 pub mod tokens;

@@ -7,7 +7,6 @@ use crate::trust::TrustStore;
 use futures_util::StreamExt as _;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
-use raftline_proto::ordering::Order;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::ServerName;
 use rustls::sign::SingleCertAndKey;
@@ -39,7 +38,7 @@ pub fn provider() -> Arc<CryptoProvider> {
     // Prefer AES-128, which is as strong as the key exchange and needs ten rounds instead of fourteen.
     provider
         .cipher_suites
-        .order_by_key(|suite| suite.suite() != CipherSuite::TLS13_AES_128_GCM_SHA256);
+        .sort_by_key(|suite| suite.suite() != CipherSuite::TLS13_AES_128_GCM_SHA256);
     Arc::new(provider)
 }
 

@@ -114,7 +114,7 @@ impl KeySet {
     /// Fails if the text is not a JWKS. A JWKS without a usable key gives an empty set, which rejects every token.
     pub fn parse(json: &[u8]) -> Result<Self, KeySetError> {
         let text =
-            crate::text::decode(json).map_err(|error| KeySetError::NotText(error.to_string()))?;
+            raftline_text::decode(json).map_err(|error| KeySetError::NotText(error.to_string()))?;
         let set: Value = serde_json::from_str(&text).map_err(KeySetError::NotJson)?;
         let keys = set["keys"].as_array().ok_or(KeySetError::NoKeys)?;
         Ok(Self(keys.iter().filter_map(PublishedKey::of).collect()))

@@ -13,7 +13,6 @@ use super::{PayloadError, get_flag, put_count};
 use crate::backups::{BackupSettings, BackupState, BucketId, IssuedId, StoredSettings};
 use crate::cursor::{Reader, Writer};
 use crate::ids::{NodeId, Term};
-use crate::ordering::CollectOrdered;
 use crate::time::Timestamp;
 use alloc::collections::BTreeMap;
 use core::time::Duration;
@@ -68,7 +67,7 @@ pub(super) fn put_state(writer: &mut Writer, state: &BackupState) -> Result<(), 
 pub(super) fn get_state(reader: &mut Reader<'_>) -> Decoded<BackupState> {
     let mut state = BackupState {
         bucket: get_optional(reader, |reader| Ok(BucketId(reader.u128()?)))?,
-        excluded: get_by_broker(reader, |_| Ok(()))?.into_keys().collect_set(),
+        excluded: get_by_broker(reader, |_| Ok(()))?.into_keys().collect(),
         options: get_by_broker(reader, get_settings)?,
         stored: StoredSettings {
             all_topics: get_optional(reader, get_flag)?,

@@ -14,7 +14,6 @@ use crate::balancer::{BalancerSettings, BalancerState, MoveMark, MoveReason};
 use crate::cursor::{Reader, Writer};
 use crate::ids::{NodeId, PartitionIndex};
 use crate::limits::{PARTITIONS_MAX, REPLICAS_MAX};
-use crate::ordering::CollectOrdered;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -58,7 +57,7 @@ pub(super) fn get_state(reader: &mut Reader<'_>) -> Result<BalancerState, Payloa
 
     Ok(BalancerState {
         settings,
-        drained: drained.into_iter().collect_set(),
+        drained: drained.into_iter().collect(),
         requested_at: get_time(reader)?,
         cancelled_at: get_time(reader)?,
     })

@@ -7,7 +7,6 @@ use crate::limits::{
     BROKER_MACHINES_MAX, KAFKA_LISTENERS_MAX, MACHINE_NAME_BYTES_MAX, TEXT_BYTES_MAX,
 };
 use crate::metadata::BrokerRecord;
-use crate::ordering::CollectOrdered;
 use alloc::collections::BTreeSet;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -64,7 +63,7 @@ fn get_names(reader: &mut Reader<'_>) -> Result<BTreeSet<String>, PayloadError> 
         });
     }
 
-    Ok(names.into_iter().collect_set())
+    Ok(names.into_iter().collect())
 }
 
 /// The size of an empty text.

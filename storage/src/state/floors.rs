@@ -13,7 +13,7 @@
 
 use crate::disk::{Disk, DiskFile};
 use crate::segment::{crc32, u32_at, u64_at};
-use raftline_proto::group_map::GroupMap;
+use raftline_collections::GroupMap;
 use raftline_proto::ids::{GroupId, Position};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, IoSlice};

@@ -10,13 +10,14 @@ use raftline_tests::mutations;
 use toml::Table;
 
 /// Each crate's folder and layer. A crate may depend only on crates of lower layers.
-const LAYERS: [(&str, u8); 44] = [
+const LAYERS: [(&str, u8); 46] = [
     ("storage/platform", 0),
     ("tests/wait", 0),
     ("proto/model", 0),
-    ("broker/formats/schemas", 0),
-    ("broker/formats/codec", 1),
+    ("proto/text", 0),
+    ("storage/collections", 1),
     ("proto", 1),
+    ("broker/formats/schemas", 2),
     ("proto/security", 2),
     ("raft", 2),
     ("storage", 2),
@@ -25,6 +26,7 @@ const LAYERS: [(&str, u8); 44] = [
     ("broker/core/common", 2),
     ("broker/shard", 3),
     ("broker/core/http-client", 3),
+    ("broker/formats/codec", 3),
     ("client", 3),
     ("broker/transfers/kafka-client", 4),
     ("broker/transfers/balancer", 4),
@@ -58,9 +60,10 @@ const LAYERS: [(&str, u8); 44] = [
     ("benches", 15),
 ];
 
-/// Crates that may depend only on the listed workspace crates, although their layer would allow more.
+/// Crates that may depend only on the listed workspace crates, although their layer would allow more. All may use
+/// `raftline-collections`.
 const RESTRICTED: [(&str, &[&str]); 8] = [
-    ("proto/security", &["raftline-proto"]),
+    ("proto/security", &["raftline-proto", "raftline-text"]),
     ("broker/machines/lua", &["raftline-proto"]),
     (
         "client",
@@ -268,7 +271,8 @@ fn crates_depend_only_on_lower_layers() {
             .map(|(_, only)| *only);
 
         for dependency in workspace_dependencies(folder) {
-            let is_listed = only.is_none_or(|only| only.contains(&dependency.as_str()));
+            let is_listed = dependency == "raftline-collections"
+                || only.is_none_or(|only| only.contains(&dependency.as_str()));
             assert!(
                 layers[&dependency] < layer && is_listed,
                 "{folder} must not depend on {dependency}"

@@ -15,7 +15,7 @@ use clap::{Args, Subcommand};
 use futures_util::{StreamExt, stream};
 use raftline_client::descriptions::{ShareGroupDescription, ShareGroupPartition};
 use raftline_client::{Admin, ErrorCode, Offset, PartitionIndex, StartAt, Timestamp};
-use raftline_proto::ordering::CollectOrdered;
+use raftline_collections::CollectOrdered;
 use serde_json::{Value, json};
 use std::time::Duration;
 

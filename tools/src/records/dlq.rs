@@ -13,7 +13,7 @@ use crate::support::output::{self, note, table};
 use crate::support::time::format_time;
 use clap::{Args, Subcommand};
 use raftline_client::{Client, Isolation};
-use raftline_proto::ordering::Order;
+use raftline_collections::Order;
 use raftline_redrive::ConsumedRecord;
 use raftline_redrive::letter::{self, Origin};
 use raftline_shard::controller::group_configs::DEAD_LETTER_PREFIX;

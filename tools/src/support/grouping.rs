@@ -1,6 +1,6 @@
 //! Groups values by key. Each new type of `BTreeMap` would compile to far more code.
 
-use raftline_proto::ordering::Order;
+use raftline_collections::Order;
 
 /// Returns each key once, in ascending order, with its values in their original order.
 pub(crate) fn grouped<K: Ord, V>(mut pairs: Vec<(K, V)>) -> Vec<(K, Vec<V>)> {

@@ -5,7 +5,7 @@ use crate::support::failure::{Code, require};
 use crate::support::global_options::GlobalOptions;
 use crate::support::output::note;
 use anyhow::Context as _;
-use raftline_security::text;
+use raftline_text as text;
 use std::fs::File;
 use std::io::{self, IsTerminal as _, Read as _, Write as _};
 use std::path::Path;

@@ -4,8 +4,8 @@ use crate::support::failure::{Code, require};
 use crate::support::output;
 use raftline_client::descriptions::PartitionInfo;
 use raftline_client::{Admin, StartAt, TopicPartition};
+use raftline_collections::CollectOrdered;
 use raftline_proto::ids::{Offset, PartitionIndex};
-use raftline_proto::ordering::CollectOrdered;
 use std::str::FromStr;
 
 /// A partition argument of the form `TOPIC/PARTITION`.

@@ -2,7 +2,7 @@
 
 use raftline_client::descriptions::ClusterMetadata;
 use raftline_client::{Admin, ErrorCode, NodeId};
-use raftline_proto::ordering::CollectOrdered;
+use raftline_collections::CollectOrdered;
 use regex::Regex;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::LazyLock;

@@ -4,8 +4,8 @@ use crate::support::failure::{Code, require};
 use raftline_admin::findings::{ClusterState, NOT_FORMED, NoStatus, wording};
 use raftline_client::descriptions::{ClusterMetadata, NodeStatus, ReplicaStatus};
 use raftline_client::{Admin, AdminError};
+use raftline_collections::CollectOrdered;
 use raftline_proto::ids::NodeId;
-use raftline_proto::ordering::CollectOrdered;
 use std::collections::BTreeMap;
 use tokio::time::Instant;
 

@@ -21,7 +21,7 @@ use anyhow::ensure;
 use clap::{Args, Subcommand};
 use raftline_client::descriptions::TopicInfo;
 use raftline_client::{ErrorCode, KeyRange, NewTable, NodeId, TableError, TableKind};
-use raftline_proto::ordering::CollectOrdered;
+use raftline_collections::CollectOrdered;
 use serde_json::json;
 use std::collections::BTreeSet;
 

@@ -7,8 +7,8 @@ use crate::support::requests::read_all;
 use crate::support::snapshot::ensure_formed;
 use raftline_client::descriptions::{ConfigEntry, SchemaText, SubjectSettings};
 use raftline_client::{Admin, ErrorCode, SchemaName};
+use raftline_collections::CollectOrdered;
 use raftline_proto::access::{Acl, QuotaEntity, QuotaKind, QuotaRate};
-use raftline_proto::ordering::CollectOrdered;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 /// The cluster's side of a comparison with the files.

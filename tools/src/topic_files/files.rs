@@ -6,7 +6,7 @@ use super::node::{Node, json_reader, toml_reader, yaml_reader};
 use crate::support::failure::{Code, require};
 use crate::support::input;
 use anyhow::Context as _;
-use raftline_proto::ordering::Order;
+use raftline_collections::Order;
 use std::fs::{self, File};
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
@@ -106,7 +106,7 @@ pub(super) fn read_text(file: &Path) -> anyhow::Result<String> {
             FILE_BYTES_MAX >> 20
         );
 
-        raftline_security::text::decode(&bytes)
+        raftline_text::decode(&bytes)
             .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error).into())
     };
 

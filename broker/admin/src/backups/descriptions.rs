@@ -3,9 +3,9 @@
 use super::{Backups, Destination};
 use crate::{Admin, OperationError};
 use futures_util::future::{BoxFuture, join_all};
+use raftline_collections::{CollectOrdered, Order};
 use raftline_proto::backup_api as api;
 use raftline_proto::ids::{GroupId, NodeId};
-use raftline_proto::ordering::{CollectOrdered, Order};
 use raftline_services::inquiry::backups::BackupInquiry;
 use raftline_services::tiering::status::{BackupSummary, UploadStatus};
 use raftline_shard::image::TopicImage;

@@ -6,10 +6,10 @@ use super::limits::{
 use futures_util::FutureExt as _;
 use futures_util::{StreamExt, stream};
 use parking_lot::Mutex;
+use raftline_collections::CollectOrdered;
 use raftline_common::clock::Clock;
 use raftline_coordinators::transactions::types::TransactionRequest;
 use raftline_proto::ids::GroupId;
-use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::time::Monotonic;
 use raftline_services::inquiry::backups::{Packed, StepAnswer};
 use raftline_services::local_node::LocalNode;

@@ -2,7 +2,7 @@
 
 use super::state::ClusterState;
 use super::wording;
-use raftline_proto::ordering::CollectOrdered;
+use raftline_collections::CollectOrdered;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fmt;

@@ -5,8 +5,8 @@ use super::broker::name;
 use super::finding::{Finding, FindingCode};
 use super::state::ClusterState;
 use super::wording::{self, abbreviate};
+use raftline_collections::{CollectOrdered, Order};
 use raftline_proto::api::PartitionInfo;
-use raftline_proto::ordering::{CollectOrdered, Order};
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::fmt;
 

@@ -4,10 +4,10 @@
 use super::Inspection;
 use super::group_history::GroupHistories;
 use crate::metrics::groups::lags;
+use raftline_collections::CollectOrdered;
 use raftline_coordinators::consumer_groups::types::ListGroups;
 use raftline_engine::telemetry::counters::DistributionSnapshot;
 use raftline_proto::ids::{NodeId, TopicId};
-use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::time::Monotonic;
 use raftline_services::inquiry::Inquiry;
 use raftline_services::inquiry::documents::{BrokerHistory, HistorySample};

@@ -1,9 +1,9 @@
 //! Reports the size, record count and rate of the partitions that this broker leads, by topic.
 
 use super::Inspection;
+use raftline_collections::CollectOrdered;
 use raftline_executor::payload::OutReply;
 use raftline_proto::ids::GroupId;
-use raftline_proto::ordering::CollectOrdered;
 use raftline_services::broker_liveness::PARTITIONS_AT_ONCE;
 use raftline_shard::types::Event;
 use serde::{Deserialize, Serialize};

@@ -3,8 +3,8 @@
 
 use super::status::PartitionStatus;
 use parking_lot::Mutex;
+use raftline_collections::CollectOrdered;
 use raftline_proto::link_api as api;
-use raftline_proto::ordering::CollectOrdered;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

@@ -1,7 +1,7 @@
 //! The progress of the linked partitions that this broker leads. Field names are part of the protocol between brokers.
 
 use parking_lot::Mutex;
-use raftline_proto::ordering::Order;
+use raftline_collections::Order;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, HashMap};
 

@@ -4,7 +4,7 @@ use super::Metrics;
 use super::collector::{OTHERS, SampleSet};
 use crate::limits::SHARE_METRICS_WAIT;
 use futures_util::{StreamExt, stream};
-use raftline_proto::ordering::Order;
+use raftline_collections::Order;
 use raftline_services::limits::SHARE_CALLS_AT_ONCE;
 use raftline_services::shares::PartitionStatus;
 use std::cmp::Reverse;

@@ -2,8 +2,8 @@
 
 use super::collector::{OTHERS, SampleSet};
 use super::{Metrics, SampleValue};
+use raftline_collections::Order;
 use raftline_proto::ids::GroupId;
-use raftline_proto::ordering::Order;
 use raftline_services::broker_liveness::PARTITIONS_AT_ONCE;
 use std::cmp::Reverse;
 

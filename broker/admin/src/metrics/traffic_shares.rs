@@ -1,7 +1,7 @@
 //! Splits the traffic counters into series for the busiest topics and one series for all others.
 
+use raftline_collections::Order;
 use raftline_proto::ids::TopicId;
-use raftline_proto::ordering::Order;
 use raftline_services::partitions::traffic::Volume;
 use std::collections::{BTreeMap, HashMap};
 

@@ -2,8 +2,8 @@
 
 use super::Metrics;
 use super::collector::SampleSet;
+use raftline_collections::Order;
 use raftline_proto::ids::GroupId;
-use raftline_proto::ordering::Order;
 use raftline_proto::time::Monotonic;
 use raftline_services::limits;
 use raftline_shard::image::MetadataImage;

@@ -2,6 +2,7 @@
 
 use crate::api_errors as errors;
 use crate::table::Call;
+use raftline_collections::CollectOrdered;
 use raftline_proto::api;
 use raftline_proto::api::{
     AddPartitionsRequest, AdminReply, AlterTopicRequest, CordonBrokerRequest, CountVotersRequest,
@@ -11,7 +12,6 @@ use raftline_proto::api::{
     SnapshotMetadataRequest,
 };
 use raftline_proto::ids::{Incarnation, NodeId, PartitionIndex, Term, TopicId};
-use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::time::Monotonic;
 use raftline_services::broker::Broker;
 use raftline_shard::controller::broker_configs::{CORDONED_LOG_DIRS, LEADER_PRIORITY};

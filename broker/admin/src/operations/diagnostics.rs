@@ -5,13 +5,13 @@ use crate::api_errors as errors;
 use crate::limits::LISTED_CLIENTS_MAX;
 use crate::metrics::exposition::ExpositionFormat;
 use crate::table::Call;
+use raftline_collections::Order;
 use raftline_config::logging::{self, LogLevel, LogLevelError};
 use raftline_proto::api::{
     ClientConnection, Error, ErrorCode, GetLogLevelRequest, ListClientsReply, ListClientsRequest,
     LogLevelReply, ReadDiagnosticsReply, ReadDiagnosticsRequest, ReadMetricsReply,
     ReadMetricsRequest, SetLogLevelRequest, TrustClockReply, TrustClockRequest,
 };
-use raftline_proto::ordering::Order;
 use raftline_services::audit::{self, changes};
 use std::cmp::Reverse;
 use std::net::SocketAddr;

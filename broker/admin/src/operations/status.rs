@@ -5,6 +5,7 @@ use crate::api_errors::{self as errors, PartitionName, find_group};
 use crate::health::{Health, MachineProblem, TROUBLE_KEPT};
 use crate::limits;
 use crate::table::Call;
+use raftline_collections::CollectOrdered;
 use raftline_proto::api::OpenTransaction;
 use raftline_proto::api::{
     AdminReply, AlarmStatus, BucketWarning, Condition, Dropped, Error, ErrorCode, FollowerStatus,
@@ -13,7 +14,6 @@ use raftline_proto::api::{
 };
 use raftline_proto::ids::{GroupId, NodeId};
 use raftline_proto::ids::{Offset, ProducerId};
-use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::time::Monotonic;
 use raftline_raft::types::Role;
 use raftline_services::broker::Broker;

@@ -5,10 +5,10 @@ use crate::limits::ENDS_MAX;
 use crate::middleware::context;
 use crate::{ReplyStream, machine_calls};
 use raftline_admin::Admin;
+use raftline_collections::CollectOrdered;
 use raftline_coordinators::consumer_groups::types::{GroupError, ListGroups};
 use raftline_peer::{controller_requests, forwarding, group_requests};
 use raftline_proto::ids::{GroupId, Index, NodeId};
-use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::peer::forwarding_server::Forwarding;
 use raftline_proto::peer::read_ends_reply::End;
 use raftline_proto::peer::{

@@ -5,13 +5,13 @@ use super::consistency::await_consistency;
 use super::{Broker, errors, find_topic};
 use raftline_admin::inspection::metadata;
 use raftline_admin::table::Call;
+use raftline_collections::Order;
 use raftline_proto::access::{Operation, Resource};
 use raftline_proto::api::{
     ConfigEntry, DescribeTopicReply, DescribeTopicRequest, Error, MetadataReply, MetadataRequest,
     TopicInfo,
 };
 use raftline_proto::ids::GroupId;
-use raftline_proto::ordering::Order;
 use raftline_services::request::RequestContext;
 use raftline_shard::controller::topic_names::check_topic_name;
 use raftline_shard::image::TopicImage;

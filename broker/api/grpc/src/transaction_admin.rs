@@ -4,6 +4,7 @@ use crate::errors::{self, PartitionName, display_name};
 use crate::{find_group, transactions};
 use raftline_admin::operations::open_transaction;
 use raftline_admin::table::Call;
+use raftline_collections::CollectOrdered;
 use raftline_coordinators::transactions::record::{Participant, TransactionState};
 use raftline_coordinators::transactions::types::{TransactionError, TransactionListing};
 use raftline_proto::access::Operation::Describe;
@@ -15,7 +16,6 @@ use raftline_proto::api::{
     TransactionInfo,
 };
 use raftline_proto::ids::{NodeId, ProducerId};
-use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::time::Timestamp;
 use raftline_services::broker::Broker;
 use raftline_services::transactions::{ProducerSummary, Reach};

@@ -51,10 +51,10 @@ use raftline_admin::inspection::answer_cache::RecentAnswers;
 use raftline_admin::table::TypedOperation;
 use raftline_admin::{Admin, OperationError};
 use raftline_codec::Format;
+use raftline_collections::Order;
 use raftline_listener::client_identity::ClientIdentity;
 use raftline_proto::access::{Operation, Resource};
 use raftline_proto::ids::{NodeId, TopicId};
-use raftline_proto::ordering::Order;
 use raftline_services::admission::logins::Login;
 use raftline_services::admission::permissions::RequiredPermission::{
     self, ByName, OnCluster, Public,

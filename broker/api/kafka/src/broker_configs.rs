@@ -4,8 +4,8 @@
 use super::configs::{BOOLEAN, INT, LIST, LONG, STRING, config_type};
 use super::listener::ListenerState;
 use super::metadata;
+use raftline_collections::{CollectOrdered, Order};
 use raftline_kafka::api_versions::KAFKA_VERSION;
-use raftline_proto::ordering::{CollectOrdered, Order};
 use raftline_shard::topic_configs::{ConfigKey, effective};
 use std::collections::BTreeMap;
 use std::time::Duration;

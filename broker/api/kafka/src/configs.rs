@@ -6,6 +6,7 @@ use super::errors::{self, KafkaError, OK, outcome};
 use super::listener::{ListenerState, text};
 use super::request_lists::{distinct, reject_repeated, repeated};
 use super::{loggers, metadata};
+use raftline_collections::Order;
 use raftline_kafka::error::ErrorCode;
 use raftline_kafka::kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use raftline_kafka::kafka_protocol::messages::describe_configs_response::{
@@ -18,7 +19,6 @@ use raftline_kafka::kafka_protocol::messages::{
 };
 use raftline_proto::access::{Operation, Resource};
 use raftline_proto::ids::NodeId;
-use raftline_proto::ordering::Order;
 use raftline_services::cluster::configs::{ConfigChange, ConfigOwner};
 use raftline_services::shares::GroupConfigError;
 use raftline_shard::controller::broker_configs::BROKER_CONFIG_KEYS;

@@ -5,6 +5,7 @@ use super::errors::{KafkaError, OK};
 use super::listener::{ListenerState, text};
 use super::metadata;
 use futures_util::{StreamExt as _, stream};
+use raftline_collections::Order;
 use raftline_kafka::error::ErrorCode;
 use raftline_kafka::kafka_protocol::messages::elect_leaders_response::{
     PartitionResult, ReplicaElectionResult,
@@ -13,7 +14,6 @@ use raftline_kafka::kafka_protocol::messages::{
     ElectLeadersRequest, ElectLeadersResponse, TopicName,
 };
 use raftline_proto::ids::NodeId;
-use raftline_proto::ordering::Order;
 use raftline_services::leadership::TransferFailure;
 use raftline_shard::controller::broker_configs::preferred_leader;
 use std::collections::BTreeMap;

@@ -4,6 +4,7 @@ use super::call::Call;
 use super::errors::OK;
 use super::listener::{ListenerState, text};
 use super::metadata;
+use raftline_collections::{CollectOrdered, Order};
 use raftline_kafka::error::ErrorCode;
 use raftline_kafka::kafka_protocol::messages::describe_log_dirs_response::{
     DescribeLogDirsPartition, DescribeLogDirsResult, DescribeLogDirsTopic,
@@ -11,7 +12,6 @@ use raftline_kafka::kafka_protocol::messages::describe_log_dirs_response::{
 use raftline_kafka::kafka_protocol::messages::{
     DescribeLogDirsRequest, DescribeLogDirsResponse, TopicName,
 };
-use raftline_proto::ordering::{CollectOrdered, Order};
 use raftline_shard::controller::broker_configs::is_cordoned;
 use raftline_shard::image::TopicImage;
 use std::collections::{BTreeSet, HashMap};

@@ -2,10 +2,10 @@
 
 use super::errors::KafkaError;
 use super::listener::ListenerState;
+use raftline_collections::CollectOrdered;
 use raftline_config::logging::LogLevelError;
 use raftline_config::logging::loggers::{self, ROOT};
 use raftline_kafka::error::ErrorCode;
-use raftline_proto::ordering::CollectOrdered;
 use raftline_services::audit::{self, changes};
 use raftline_services::cluster::configs::ConfigChange;
 use std::collections::BTreeMap;

@@ -5,6 +5,7 @@ use super::errors;
 use super::listener::{ListenerState, text};
 use super::request_lists::distinct;
 use crate::limits;
+use raftline_collections::Order;
 use raftline_kafka::error::ErrorCode;
 use raftline_kafka::kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use raftline_kafka::kafka_protocol::messages::metadata_response::{
@@ -19,7 +20,6 @@ use raftline_kafka::uuid::Uuid;
 use raftline_proto::access::{Operation, Resource};
 use raftline_proto::ids::{GroupId, NodeId, Term, TopicId};
 use raftline_proto::metadata::PartitionRecord;
-use raftline_proto::ordering::Order;
 use raftline_services::broker_liveness::{LivenessSnapshot, TermMismatch};
 use raftline_services::partitions::NotHosted;
 use raftline_services::replicas::ReplicaSets;

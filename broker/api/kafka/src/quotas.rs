@@ -4,6 +4,7 @@ use super::call::Call;
 use super::errors::{self, KafkaError, invalid, outcome};
 use super::listener::{ListenerState, text};
 use super::request_lists::reject_repeated;
+use raftline_collections::{CollectOrdered, Order};
 use raftline_kafka::error::ErrorCode;
 use raftline_kafka::kafka_protocol::messages::describe_client_quotas_request::ComponentData;
 use raftline_kafka::kafka_protocol::messages::describe_client_quotas_response::{
@@ -15,7 +16,6 @@ use raftline_kafka::kafka_protocol::messages::{
 };
 use raftline_kafka::unauthorized::quota_result;
 use raftline_proto::access::{AccessRecord, QuotaEntity, QuotaKind, QuotaRate};
-use raftline_proto::ordering::{CollectOrdered, Order};
 use raftline_shard::controller::access::check;
 
 /// Handles DescribeClientQuotas. Returns the quota entities that match every component (user, client id or IP address)

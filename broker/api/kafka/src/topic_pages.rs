@@ -4,6 +4,7 @@ use super::call::Call;
 use super::listener::{ListenerState, text};
 use super::metadata;
 use crate::limits;
+use raftline_collections::CollectOrdered;
 use raftline_kafka::error::ErrorCode;
 use raftline_kafka::kafka_protocol::messages::describe_topic_partitions_response::{
     Cursor, DescribeTopicPartitionsResponsePartition as Partition,
@@ -14,7 +15,6 @@ use raftline_kafka::kafka_protocol::messages::{
 };
 use raftline_proto::access::{Operation, Resource};
 use raftline_proto::metadata::PartitionRecord;
-use raftline_proto::ordering::CollectOrdered;
 use raftline_services::broker_liveness::LivenessSnapshot;
 use raftline_shard::controller::internal_topics::is_internal;
 use raftline_shard::controller::topic_names::check_topic_name;

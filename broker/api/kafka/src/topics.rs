@@ -5,6 +5,7 @@ use super::errors::{self, KafkaError, OK};
 use super::listener::{ListenerState, text};
 use super::metadata;
 use super::request_lists::reject_repeated;
+use raftline_collections::Order;
 use raftline_kafka::error::ErrorCode;
 use raftline_kafka::kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use raftline_kafka::kafka_protocol::messages::create_partitions_response::CreatePartitionsTopicResult;
@@ -20,7 +21,6 @@ use raftline_kafka::kafka_protocol::messages::{
 };
 use raftline_proto::access::{Operation, Resource};
 use raftline_proto::ids::{NodeId, TopicId};
-use raftline_proto::ordering::Order;
 use raftline_proto::time::Monotonic;
 use raftline_services::admission::permissions::Denial;
 use raftline_services::cluster::Reason;

@@ -21,12 +21,12 @@ mod tests;
 pub mod units;
 
 use crate::security::SecurityConfig;
+use raftline_collections::CollectOrdered;
 use raftline_coordinators::consumer_groups::limits::GroupsConfig;
 use raftline_coordinators::transactions::limits::TransactionsConfig;
 use raftline_identity::CopyPolicy;
 use raftline_proto::ids::NodeId;
 use raftline_proto::limits::{PARTITIONS_MAX, REPLICAS_MAX, VOTERS_MAX};
-use raftline_proto::ordering::CollectOrdered;
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::PathBuf;

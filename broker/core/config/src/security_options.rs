@@ -6,8 +6,8 @@ use crate::security::{
     AclMode, AllowedHosts, ConnectionLimits, ListenerSecurity, OAuthConfig, PeerName, PeerTls,
     SecurityConfig, TlsFiles, TlsMode,
 };
+use raftline_collections::CollectOrdered;
 use raftline_http_client::is_loopback;
-use raftline_proto::ordering::CollectOrdered;
 use raftline_security::mapping::RuleSyntaxError;
 use raftline_security::sasl::Mechanism;
 use raftline_security::tokens::TokenRules;

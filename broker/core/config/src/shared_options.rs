@@ -2,7 +2,7 @@
 
 use super::sources::{Origin, Values};
 use super::units::option_number;
-use raftline_proto::ordering::Order;
+use raftline_collections::Order;
 use std::collections::BTreeMap;
 
 impl Values {

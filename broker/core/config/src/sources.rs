@@ -10,7 +10,7 @@ use super::keys::{Arity, KEYS, Key};
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Command};
 use raftline_security::files;
-use raftline_security::text::{describe_json_error, pasted_character_hint};
+use raftline_text::{describe_json_error, pasted_character_hint};
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fmt;

@@ -9,8 +9,8 @@ pub(crate) mod overlap;
 pub(crate) mod reports;
 pub mod window;
 
+use raftline_collections::CollectOrdered;
 use raftline_executor::readmission::WaitingLog;
-use raftline_proto::ordering::CollectOrdered;
 use raftline_raft::types::Alarm;
 use raftline_shard::types::ShardAlarm;
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};

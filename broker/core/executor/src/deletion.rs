@@ -1,7 +1,7 @@
 //! Deletes replicas. The Raft group is first removed from the state file, which holds terms and votes. Only once that
 //! removal is durable is the group's directory renamed, to mark it for background deletion.
 
-use raftline_proto::group_map::GroupMap;
+use raftline_collections::GroupMap;
 use raftline_proto::ids::{GroupId, Index};
 use raftline_shard::types::{Event, LogConfig};
 use raftline_storage::Disk;

@@ -4,9 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
+use raftline_collections::Order;
 use raftline_proto::batch::BatchHeader;
 use raftline_proto::ids::{GroupId, Offset};
-use raftline_proto::ordering::Order;
 use raftline_proto::transactions::{AbortedRange, AbortedSet};
 use raftline_raft::types::Role;
 use raftline_shard::types::{Event, FetchError, FetchRequest, LogRead, Reply, RequestId};

@@ -14,13 +14,13 @@ pub use stop_cause::StopCause;
 
 use crate::limits::SYNC_LOG_INTERVAL_MS;
 use crate::payload::Payload;
+use raftline_collections::CollectOrdered;
 use raftline_proto::batch::foreign::{self, ForeignBatch, ForeignError};
 use raftline_proto::batch::marker;
 use raftline_proto::ids::{Offset, ProducerId};
 use raftline_proto::limits::COPIED_OFFSET_MAX;
 use raftline_proto::link_state::{CopyEnd, CopyStage, LinkState};
 use raftline_proto::links::CopyPhase;
-use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::time::Timestamp;
 use raftline_proto::transactions::{BatchRole, Marker, Outcome, Serial};
 use raftline_shard::limits::OPEN_TRANSACTIONS_MAX;

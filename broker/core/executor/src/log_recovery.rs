@@ -4,8 +4,8 @@ use std::collections::{BTreeSet, VecDeque};
 use std::io;
 use std::path::PathBuf;
 
+use raftline_collections::GroupMap;
 use raftline_proto::entry::{EntryHeader, EntryInfo};
-use raftline_proto::group_map::GroupMap;
 use raftline_proto::ids::{GroupId, Index, Position};
 use raftline_proto::payload::decode_membership;
 use raftline_proto::time::Monotonic;

@@ -3,6 +3,7 @@
 
 use crate::limits;
 use crate::payload::{FetchedBatches, OutReply, Payload};
+use raftline_collections::CollectOrdered;
 use raftline_machines::limits::{CALL_TIMEOUT, FOLLOW_WAIT};
 use raftline_machines::machine::{EncodedRecord, Machine, MarkerWrite, TopicSummary};
 use raftline_machines::runtime::{
@@ -12,7 +13,6 @@ use raftline_proto::batch::{self, BatchError, BatchView, Builder, Codec, Header}
 use raftline_proto::ids::{GroupId, NodeId};
 use raftline_proto::limits::BATCH_BYTES_MAX;
 use raftline_proto::metadata::PartitionRecord;
-use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::time::{Now, Timestamp};
 use raftline_proto::transactions::Isolation;
 use raftline_raft::types::Role;

@@ -7,8 +7,8 @@ use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 
+use raftline_collections::GroupMap;
 use raftline_proto::entry::{EntryHeader, EntryInfo, EntryKind};
-use raftline_proto::group_map::GroupMap;
 use raftline_proto::ids::{GroupId, Index};
 use raftline_proto::time::Timestamp;
 use raftline_shard::types::{

@@ -1,11 +1,11 @@
 //! Readmission: lets a broker vote again after its state file of Raft terms and votes was lost or corrupted. The file
 //! is rebuilt from the terms that other brokers report (docs/decisions/0024).
 
+use raftline_collections::CollectOrdered;
 use raftline_proto::ids::{
     EntryId, GroupId, HardState, Index, Membership, NodeId, Offset, Position, Term,
 };
 use raftline_proto::metadata::PartitionRecord;
-use raftline_proto::ordering::CollectOrdered;
 use raftline_raft::types::Role;
 use raftline_shard::image::MetadataImage;
 use raftline_shard::types::ReplicaDescription;

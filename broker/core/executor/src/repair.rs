@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use bytes::Bytes;
-use raftline_proto::group_map::GroupMap;
+use raftline_collections::GroupMap;
 use raftline_proto::ids::{EntryRange, GroupId, HardState, Index, NodeId, Position};
 use raftline_shard::types::{Event, RepairOrder, RepairOutcome, SideMessage};
 use raftline_storage::repair::{Patched, Repair, discard, salvage};

@@ -16,6 +16,7 @@ pub use cuts::Cut;
 use crate::salvage::{LogCopy, Salvage};
 use crate::shard_dirs::current_dir;
 use bytes::Bytes;
+use raftline_collections::{CollectOrdered, Order};
 use raftline_identity::{Identity, IdentityError};
 use raftline_proto::backups::BackupState;
 use raftline_proto::balancer::BalancerState;
@@ -27,7 +28,6 @@ use raftline_proto::ids::{
 use raftline_proto::limits::TERM_MAX;
 use raftline_proto::links::LinkPhase;
 use raftline_proto::metadata::{HistoryStamp, PartitionRecord, ReplicaChanges, Setback};
-use raftline_proto::ordering::{CollectOrdered, Order};
 use raftline_proto::time::Timestamp;
 use raftline_shard::controller::apply::apply;
 use raftline_shard::controller::recovery::unused_producer_id;

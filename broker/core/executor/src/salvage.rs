@@ -5,13 +5,13 @@
 mod history;
 mod transactions;
 
+use raftline_collections::CollectOrdered;
 use raftline_proto::batch::compact::emptied;
 use raftline_proto::batch::marker::MARKER_BYTES;
 use raftline_proto::batch::{Attributes, BatchHeader};
 use raftline_proto::entry::{EntryBody, EntryHeader, EntryInfo, EntryKind, HEADER_BYTES};
 use raftline_proto::ids::{EntryId, GroupId, Index, NodeId, Offset, Position, Term};
 use raftline_proto::limits::{BATCH_RECORDS_MAX, GAP_OFFSETS_MAX};
-use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::time::Timestamp;
 use raftline_storage::salvage::{Fragment, LogBuilder, Remains};
 use raftline_storage::{Disk, GroupState};

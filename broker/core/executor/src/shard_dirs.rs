@@ -6,9 +6,9 @@
 //! 2. The broker restarts with two shards, and group 1 now reads `shard-1/state`.
 //! 3. The group votes again in term 5 for another candidate, so the term has two leaders.
 
+use raftline_collections::CollectOrdered;
 use raftline_identity::CopyPolicy;
 use raftline_proto::ids::{GroupId, Position, Term};
-use raftline_proto::ordering::CollectOrdered;
 use raftline_storage::journal::Replayed;
 use raftline_storage::{Disk, FloorsFile, STATE_REBUILD_ADVICE, StateError, StateFile, logs_dir};
 use std::collections::BTreeSet;

@@ -7,7 +7,7 @@
 
 use std::collections::VecDeque;
 
-use raftline_proto::group_map::GroupMap;
+use raftline_collections::GroupMap;
 use raftline_proto::ids::GroupId;
 use raftline_proto::time::Monotonic;
 use raftline_raft::types::Message;

@@ -1,7 +1,7 @@
 //! Schedules the background reads of record timestamps that retention needs before it deletes a doubtful segment.
 
 use crate::open_logs::OpenLogs;
-use raftline_proto::group_map::GroupMap;
+use raftline_collections::GroupMap;
 use raftline_proto::ids::{GroupId, Index};
 use raftline_proto::time::Timestamp;
 use raftline_storage::{DeferredRead, Disk, Log};

@@ -1,7 +1,7 @@
 //! Keeps a replica offline after its saved term and vote were lost, until enough other brokers have reported their
 //! terms to derive a safe one (docs/decisions/0024).
 
-use raftline_proto::group_map::GroupMap;
+use raftline_collections::GroupMap;
 use raftline_proto::ids::{GroupId, Index};
 use raftline_shard::types::{Event, FailureCause, RepairOutcome};
 use raftline_storage::{Disk, GROUPS_UNKNOWN, GroupState, LazyWrites, StateFile};

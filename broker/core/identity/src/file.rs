@@ -34,8 +34,8 @@
 //! No peer has a copy of it, so reading corrects a single flipped bit from the checksum.
 
 use super::{IdentityError, StartStamp, io_error};
+use raftline_collections::CollectOrdered;
 use raftline_proto::ids::{BootId, ClusterId, Incarnation, Index, NodeId, Term};
-use raftline_proto::ordering::CollectOrdered;
 use raftline_shard::config::Joined;
 use raftline_shard::limits::FEATURE_LEVEL_MIN;
 use serde::{Deserialize, Serialize};

@@ -5,12 +5,12 @@ mod schemas;
 
 use bytes::Bytes;
 use prost::Message as _;
+use raftline_collections::CollectOrdered;
 use raftline_engine::threads::controller::{Reason, Refused};
 use raftline_proto::ids::{
     Incarnation, Index, NodeId, Offset, PartitionIndex, ProducerId, SchemaId, Term, TopicId,
 };
 use raftline_proto::metadata::{BrokerRecord, MetadataRecord};
-use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::payload::{decode_metadata, encode_metadata};
 use raftline_proto::peer as pb;
 use raftline_proto::peer::coordinate_reply::Outcome;

@@ -3,13 +3,13 @@
 mod side;
 
 use bytes::{Bytes, BytesMut};
+use raftline_collections::CollectOrdered;
 use raftline_executor::payload::{LeaderAnnouncement, PeerBody, PeerMessage};
 use raftline_proto::entry::{
     EntryError, EntryHeader, EntryInfo, HEADER_BYTES, decode_entries, starts_with_intact_entry,
 };
 use raftline_proto::ids::{BootId, EntryId, GroupId, Index, NodeId, Offset, Term};
 use raftline_proto::limits::{TERM_MAX, VOTERS_MAX};
-use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::payload::{PayloadError, decode_membership, encode_membership};
 use raftline_proto::peer as pb;
 use raftline_proto::peer::append_reply::Result as ReplyResult;

@@ -5,6 +5,7 @@ use super::{controller_requests, group_requests};
 use crate::limits;
 use crate::machine_stream::{self, MachineStream};
 use futures_util::future::BoxFuture;
+use raftline_collections::CollectOrdered;
 use raftline_config::security::PeerConnector;
 use raftline_coordinators::consumer_groups::types::{
     Answer, GroupError, GroupListing, GroupRequest, ListGroups,
@@ -14,7 +15,6 @@ use raftline_executor::readmission::ReplicaTerms;
 use raftline_proto::ids::{EntryId, GroupId, Index, Membership, NodeId, Offset, Term};
 use raftline_proto::limits::MESSAGE_BYTES_MAX;
 use raftline_proto::metadata::BrokerRecord;
-use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::peer as pb;
 use raftline_proto::peer::forwarding_client::ForwardingClient;
 use raftline_proto::peer::peer_client::PeerClient;

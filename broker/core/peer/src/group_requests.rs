@@ -1,5 +1,6 @@
 //! Converts forwarded consumer group requests and their responses to and from protobuf.
 
+use raftline_collections::CollectOrdered;
 use raftline_coordinators::consumer_groups::record::Assignment;
 use raftline_coordinators::consumer_groups::types::{
     Answer, ClassicDescription, ClassicMemberDescription, CommitOffset, ConsumerDescription,
@@ -8,7 +9,6 @@ use raftline_coordinators::consumer_groups::types::{
     OffsetDelete, OffsetFetch, PartitionOutcome, TopicFilter, TopicPartition,
 };
 use raftline_proto::ids::NodeId;
-use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::peer as pb;
 use raftline_proto::peer::consumer_group_reply::Reply;
 use raftline_proto::peer::consumer_group_request::Request;

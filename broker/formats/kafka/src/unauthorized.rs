@@ -14,7 +14,7 @@ use crate::transactions;
 use bytes::Bytes;
 use kafka_protocol::messages as m;
 use kafka_protocol::protocol::StrBytes;
-use raftline_proto::ordering::Order;
+use raftline_collections::Order;
 
 const TOPIC: i16 = ErrorCode::TopicAuthorizationFailed.code();
 const GROUP: i16 = ErrorCode::GroupAuthorizationFailed.code();

@@ -1,8 +1,8 @@
 //! Parses, compacts and sorts the JSON text of Avro and JSON schemas.
 
 use crate::limits::SCHEMA_BYTES_MAX;
-use crate::ordering::Order;
 use crate::{SchemaError, without_byte_order_mark};
+use raftline_collections::Order;
 use serde_json::Value;
 
 /// Parses JSON that may contain comments. `serde_json` limits the nesting to 128 levels.

@@ -14,7 +14,6 @@ pub mod framing;
 pub mod json;
 mod json_text;
 pub mod limits;
-mod ordering;
 pub mod protobuf;
 mod record_name;
 pub mod released_texts;

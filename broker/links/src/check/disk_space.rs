@@ -3,10 +3,10 @@
 use super::unchecked;
 use crate::problems::{Problem, Problems, error, warning};
 use crate::settings::Job;
+use raftline_collections::CollectOrdered;
 use raftline_kafka_client::{ClientError, ErrorCode, OffsetKind, TopicPartition};
 use raftline_proto::ids::Offset;
 use raftline_proto::link_api::SourceTopic;
-use raftline_proto::ordering::CollectOrdered;
 use raftline_services::inquiry::Inquiry;
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};

@@ -6,8 +6,8 @@ use crate::pattern::Pattern;
 use crate::problems::{Problem, Problems, Severity, problem, warning};
 use crate::settings::{Job, Selection, is_reserved};
 use crate::{groups, topics};
+use raftline_collections::CollectOrdered;
 use raftline_kafka_client::{ErrorCode, Stability, TopicMetadata};
-use raftline_proto::ordering::CollectOrdered;
 use std::collections::BTreeSet;
 
 /// Reports with `severity` the named topics that the source does not show. Warns of patterns that match nothing.

@@ -7,6 +7,7 @@ use super::limits::{
 use crate::{LinkContext, configs};
 use futures_util::FutureExt as _;
 use parking_lot::Mutex;
+use raftline_collections::CollectOrdered;
 use raftline_common::log_limit::LogLimit;
 use raftline_kafka_client::{
     ClientError, ConfigEntry, EpochEnd, EpochQuery, ErrorCode, FetchPartition, OffsetKind,
@@ -14,7 +15,6 @@ use raftline_kafka_client::{
 };
 use raftline_proto::ids::{Offset, TopicId};
 use raftline_proto::links::LinkRecord;
-use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::time::Monotonic;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::num::NonZeroU64;

@@ -3,10 +3,10 @@
 use super::limits::{PAGE_BYTES, PAGE_RECORDS_MAX};
 use bytes::Bytes;
 use raftline_admin::links::LinkError;
+use raftline_collections::Order;
 use raftline_kafka_client::AbortedTransaction;
 use raftline_proto::batch::{self, Record, foreign};
 use raftline_proto::limits::BATCH_DECOMPRESSED_BYTES_MAX;
-use raftline_proto::ordering::Order;
 use raftline_proto::transactions::{BatchRole, Outcome};
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;

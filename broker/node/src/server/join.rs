@@ -2,6 +2,7 @@
 //! connects to them, because brokers accept only peers that the metadata lists.
 
 use super::ServeError;
+use raftline_collections::CollectOrdered;
 use raftline_config::Config;
 use raftline_engine::view::NodeView;
 use raftline_identity::Identity;
@@ -9,7 +10,6 @@ use raftline_peer::forwarding::{Members, RemoteBroker};
 use raftline_peer::{PeerState, Peers};
 use raftline_proto::ids::NodeId;
 use raftline_proto::metadata::BrokerRecord;
-use raftline_proto::ordering::CollectOrdered;
 use raftline_services::registration::Addresses;
 use raftline_shard::controller::snapshots;
 use raftline_shard::image::MetadataImage;

@@ -11,6 +11,7 @@ use super::ServeError;
 use super::join::Registrant;
 use futures_util::future::join_all;
 use raftline_admin::blocking::spawn_blocking;
+use raftline_collections::CollectOrdered;
 use raftline_config::Config;
 use raftline_engine::EngineError;
 use raftline_engine::threads::handle::Shards;
@@ -22,7 +23,6 @@ use raftline_executor::readmission::{
 use raftline_identity::{CopyPolicy, Identity};
 use raftline_peer::Peers;
 use raftline_proto::ids::{GroupId, Index, NodeId};
-use raftline_proto::ordering::CollectOrdered;
 use raftline_shard::controller::snapshots;
 use raftline_shard::image::MetadataImage;
 use raftline_shard::types::ControllerCommand;

@@ -18,7 +18,7 @@ use crate::limits::{
 use bytes::Bytes;
 use futures_util::task::AtomicWaker;
 use parking_lot::Mutex;
-use raftline_proto::ordering::Order;
+use raftline_collections::Order;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

@@ -2,9 +2,9 @@
 
 use super::{Cluster, TopicError};
 use futures_util::future::BoxFuture;
+use raftline_collections::CollectOrdered;
 use raftline_engine::threads::controller::{Reason, Refused};
 use raftline_proto::ids::NodeId;
-use raftline_proto::ordering::CollectOrdered;
 use raftline_shard::controller::broker_configs::{BROKER_CONFIG_KEYS, CORDONED_LOG_DIRS};
 use raftline_shard::controller::group_configs::known_keys;
 use raftline_shard::limits::TOPIC_OPTIONS_LEVEL;

@@ -2,7 +2,7 @@
 //! topics, and all topics below [`TOPIC_OPTIONS_LEVEL`]. Warns of the options and configs whose values are capped.
 
 use super::{Cluster, NewTopicDefaults};
-use raftline_proto::ordering::CollectOrdered;
+use raftline_collections::CollectOrdered;
 use raftline_shard::controller::internal_topics::is_internal;
 use raftline_shard::image::TopicImage;
 use raftline_shard::limits::TOPIC_OPTIONS_LEVEL;

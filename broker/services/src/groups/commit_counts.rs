@@ -1,8 +1,8 @@
 //! Counts the offset commits of each group, so that the metrics can report the busiest groups by name.
 
 use parking_lot::Mutex;
+use raftline_collections::Order;
 use raftline_coordinators::consumer_groups::types::GroupListing;
-use raftline_proto::ordering::Order;
 use std::cmp::Reverse;
 use std::collections::{HashMap, HashSet};
 

@@ -1,8 +1,8 @@
 //! The queries of the balancer. The variant and field names are part of the protocol between brokers.
 
 use raftline_balancer::report::{LoadReport, ReplicaLoad, SlotLoad, Traffic, Usage};
+use raftline_collections::CollectOrdered;
 use raftline_proto::ids::{GroupId, NodeId};
-use raftline_proto::ordering::CollectOrdered;
 use serde::{Deserialize, Serialize};
 
 /// A query of the balancer. Each answer is a `Result` whose error is a `OperationError`.

@@ -3,11 +3,11 @@
 use crate::limits::{MACHINE_LOAD_TIME, MACHINE_STALL_TIME, SNAPSHOT_STALL_TIME};
 use parking_lot::Mutex;
 use raftline_balancer::report::Traffic;
+use raftline_collections::CollectOrdered;
 use raftline_machines::footprint::Footprint;
 use raftline_machines::progress::{Activity, Progress};
 use raftline_machines::runtime::LoadProgress;
 use raftline_proto::ids::{GroupId, Index, Offset};
-use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::time::Monotonic;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};

@@ -9,11 +9,11 @@ use crate::limits::{
 };
 use futures_util::future::{BoxFuture, join_all};
 use futures_util::{StreamExt, stream};
+use raftline_collections::Order;
 use raftline_coordinators::consumer_groups::types::{GroupError, GroupRequest, OffsetCommit};
 use raftline_coordinators::shares::limits::STALL_TIME_MIN;
 use raftline_proto::batch::{BatchHeader, BatchView, record_count};
 use raftline_proto::ids::GroupId;
-use raftline_proto::ordering::Order;
 use raftline_proto::shares::call::Call;
 use raftline_proto::shares::listings::Listing;
 use raftline_proto::shares::reply::Response;

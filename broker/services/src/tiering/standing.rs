@@ -3,12 +3,12 @@
 
 use crate::inquiry::survey::{Origin, Question};
 use crate::local_node::LocalNode;
+use raftline_collections::CollectOrdered;
 use raftline_config::BucketOptions;
 use raftline_engine::view::NodeView;
 use raftline_identity::Identity;
 use raftline_proto::backups::{BackupSettings, BackupState, BucketId};
 use raftline_proto::ids::NodeId;
-use raftline_proto::ordering::CollectOrdered;
 use raftline_shard::limits::BACKUP_ALL_TOPICS_LEVEL;
 use std::sync::Arc;
 use tokio::sync::watch;

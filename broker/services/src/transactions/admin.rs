@@ -6,6 +6,7 @@ use crate::limits::TRANSACTION_REQUEST_TIMEOUT;
 use crate::machines::router::Attempt;
 use crate::partitions::OutReply;
 use futures_util::future::BoxFuture;
+use raftline_collections::Order;
 use raftline_coordinators::consumer_groups::types::{
     GroupError, GroupRequest, GroupResponse, PendingProducer,
 };
@@ -15,7 +16,6 @@ use raftline_coordinators::transactions::types::{
 };
 use raftline_machines::machine::{Freshness, MarkerWrite};
 use raftline_proto::ids::{GroupId, Offset};
-use raftline_proto::ordering::Order;
 use raftline_proto::time::Timestamp;
 use raftline_proto::transactions::{Marker, Outcome, Producer, Serial};
 use raftline_shard::controller::internal_topics::{GROUPS, is_internal};

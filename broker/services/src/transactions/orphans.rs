@@ -7,6 +7,7 @@
 use super::TransactionCoordinators;
 use crate::limits::{ORPHAN_CHECK_PAUSE, TRANSACTION_REQUEST_TIMEOUT};
 use crate::partitions::{OutReply, produced};
+use raftline_collections::CollectOrdered;
 use raftline_coordinators::consumer_groups::types::{GroupRequest, GroupResponse};
 use raftline_coordinators::transactions::record::TransactionState;
 use raftline_coordinators::transactions::types::{
@@ -16,7 +17,6 @@ use raftline_executor::machine_log::conditional_marker_event;
 use raftline_machines::machine::{CallRequest, Freshness, MarkerWrite};
 use raftline_proto::ids::{GroupId, Offset, ProducerId, Term};
 use raftline_proto::metadata::{HistoryStamp, PartitionRecord};
-use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::transactions::{Marker, Outcome, Producer, Serial};
 use raftline_shard::controller::internal_topics::{GROUPS, TRANSACTIONS};
 use raftline_shard::image::MetadataImage;

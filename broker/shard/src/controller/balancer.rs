@@ -15,9 +15,9 @@ use alloc::{format, vec};
 use core::fmt::Debug;
 use core::ops::RangeInclusive;
 use core::time::Duration;
+use raftline_collections::CollectOrdered;
 use raftline_proto::balancer::{BalancerSettings, BalancerState, MoveMark, MoveReason};
 use raftline_proto::metadata::MetadataRecord;
-use raftline_proto::ordering::CollectOrdered;
 
 /// Checks each setting against its range in [`crate::limits`].
 ///

@@ -13,10 +13,10 @@ use crate::types::{ControllerError, ControllerReply, Removal};
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use alloc::{format, vec};
+use raftline_collections::Order;
 use raftline_proto::ids::{Incarnation, NodeId};
 use raftline_proto::limits;
 use raftline_proto::metadata::{BrokerRecord, MetadataRecord};
-use raftline_proto::ordering::Order;
 
 pub(super) fn register(situation: Situation<'_>, broker: &BrokerRecord) -> Plan {
     let image = situation.image;

@@ -23,11 +23,11 @@ use crate::types::{
 use alloc::collections::BTreeSet;
 use alloc::vec;
 use alloc::vec::Vec;
+use raftline_collections::CollectOrdered;
 use raftline_proto::entry::EntryBody;
 use raftline_proto::ids::{ClusterId, EntryId, Incarnation, Membership, NodeId};
 use raftline_proto::limits::METADATA_RECORDS_MAX;
 use raftline_proto::metadata::MetadataRecord;
-use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::payload::{PayloadError, encode_metadata};
 use raftline_proto::time::Monotonic;
 use raftline_proto::topic_change::ALL_TOPICS;

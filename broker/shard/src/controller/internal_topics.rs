@@ -11,8 +11,8 @@ use alloc::borrow::ToOwned;
 use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::{String, ToString};
+use raftline_collections::CollectOrdered;
 use raftline_proto::limits::BATCH_BYTES_MAX;
-use raftline_proto::ordering::CollectOrdered;
 
 /// The definition of an internal topic.
 #[derive(Debug)]

@@ -13,9 +13,9 @@ use crate::limits::PREFERRED_AT_ONCE;
 use crate::types::Pinning;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
+use raftline_collections::Order;
 use raftline_proto::ids::{NodeId, PartitionIndex, TopicId};
 use raftline_proto::metadata::{MetadataRecord, PartitionRecord};
-use raftline_proto::ordering::Order;
 
 /// Returns up to [`PREFERRED_AT_ONCE`] records that improve the balance of preferred leaders. Only brokers that satisfy
 /// `can_lead` gain partitions.

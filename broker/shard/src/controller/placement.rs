@@ -14,10 +14,10 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
+use raftline_collections::{CollectOrdered, Order};
 use raftline_proto::ids::{GroupId, NodeId};
 use raftline_proto::limits::VOTERS_MAX;
 use raftline_proto::metadata::PartitionRecord;
-use raftline_proto::ordering::{CollectOrdered, Order};
 
 /// A broker's suitability for a new replica, ordered from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -17,11 +17,11 @@ use alloc::string::String;
 use alloc::vec;
 use alloc::vec::Vec;
 use core::slice;
+use raftline_collections::{CollectOrdered, Order};
 use raftline_proto::ids::{NodeId, Offset, PartitionIndex, Term, TopicId};
 use raftline_proto::metadata::{
     HistoryStamp, MetadataRecord, PartitionRecord, ReplicaChanges, Setback, UnsafeRecovery,
 };
-use raftline_proto::ordering::{CollectOrdered, Order};
 
 /// Plans a reassignment to the `wanted` brokers, with the preferred leader first. An empty list cancels the
 /// reassignment, and restores the replicas from before it began.

@@ -14,10 +14,10 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use raftline_collections::CollectOrdered;
 use raftline_proto::ids::SchemaId;
 use raftline_proto::limits::TEXT_BYTES_MAX;
 use raftline_proto::metadata::{MetadataRecord, Schema};
-use raftline_proto::ordering::CollectOrdered;
 
 pub(super) fn plan(
     image: &MetadataImage,

@@ -12,8 +12,8 @@ use crate::types::{ConfigFault, ControllerReply};
 use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
+use raftline_collections::CollectOrdered;
 use raftline_proto::metadata::MetadataRecord;
-use raftline_proto::ordering::CollectOrdered;
 
 /// Plans a change of the defaults. As in Kafka, deleting a config that is not set succeeds.
 pub(super) fn alter(situation: Situation<'_>, changes: &BTreeMap<String, Option<String>>) -> Plan {

@@ -10,12 +10,12 @@ use alloc::vec::Vec;
 use core::net::IpAddr;
 use core::ops::Bound::{Excluded, Included, Unbounded};
 use pattern_acls::PatternAcls;
+use raftline_collections::Order;
 use raftline_proto::access::{
     AccessRecord, Acl, AclFilter, Operation, PatternFilter, PatternType, Permission, QuotaEntity,
     QuotaKind, QuotaRate, Resource, ResourcePattern, ResourceType, ScramCredential, ScramMechanism,
     WILDCARD,
 };
-use raftline_proto::ordering::Order;
 use raftline_proto::table_binding::{TableApi, TableBinding};
 use rpds::RedBlackTreeMapSync;
 

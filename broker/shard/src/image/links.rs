@@ -9,9 +9,9 @@ use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::fmt;
+use raftline_collections::Order;
 use raftline_proto::access::{AccessRecord, Acl, Permission, QuotaEntity, QuotaKind};
 use raftline_proto::links::{LinkChange, LinkPhase, LinkRecord, TopicRestore};
-use raftline_proto::ordering::Order;
 use rpds::RedBlackTreeMapSync;
 
 /// All links. Clones share their common structure.

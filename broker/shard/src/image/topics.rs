@@ -6,9 +6,9 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::sync::Arc;
 use core::fmt;
+use raftline_collections::CollectOrdered;
 use raftline_proto::ids::{GroupId, NodeId, PartitionIndex, TopicId};
 use raftline_proto::metadata::PartitionRecord;
-use raftline_proto::ordering::CollectOrdered;
 use rpds::RedBlackTreeMapSync;
 
 /// The most topics for which a debug build checks the list of changes.

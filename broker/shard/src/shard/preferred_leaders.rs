@@ -18,9 +18,8 @@ use crate::types::Effect;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::time::Duration;
-use raftline_proto::group_map::GroupMap;
+use raftline_collections::{CollectOrdered, GroupMap};
 use raftline_proto::ids::{GroupId, NodeId};
-use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::time::{Monotonic, Now};
 
 /// The schedule for returning leadership to the preferred leaders of partitions that this shard leads.

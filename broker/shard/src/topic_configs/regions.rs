@@ -8,8 +8,8 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::ops::Range;
+use raftline_collections::CollectOrdered;
 use raftline_proto::ids::PartitionIndex;
-use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::resp::slots::SLOTS;
 
 /// The regions of a table. A table that is not sharded has one.

@@ -14,8 +14,8 @@ use alloc::borrow::ToOwned;
 use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::{String, ToString};
+use raftline_collections::CollectOrdered;
 use raftline_proto::limits::BATCH_BYTES_MAX;
-use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::table_binding::TableApi;
 
 type Configs = BTreeMap<String, String>;

@@ -16,10 +16,10 @@ use crate::types::{
 };
 use crate::wire::{Budget, Header, Result};
 use bytes::Bytes;
+use raftline_collections::{CollectOrdered, Order};
 use raftline_common::untrusted::excerpt;
 use raftline_kafka::api::Api;
 use raftline_proto::ids::Offset;
-use raftline_proto::ordering::{CollectOrdered, Order};
 use raftline_security::tls::{self, Duplex};
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;

@@ -6,11 +6,11 @@ use crate::types::{
     AbortedTransaction, FetchPartition, FetchRequest, FetchedPartition, Isolation, TopicPartition,
 };
 use crate::wire::{CONSUMER, Decoder, Encoder, NO_EPOCH, Result};
+use raftline_collections::Order;
 use raftline_kafka::error::ErrorCode;
 use raftline_kafka::uuid::Uuid;
 use raftline_proto::ids::TopicId;
 use raftline_proto::limits::BATCH_BYTES_MAX;
-use raftline_proto::ordering::Order;
 use std::collections::{BTreeMap, HashMap};
 use std::mem;
 use std::ops::RangeInclusive;

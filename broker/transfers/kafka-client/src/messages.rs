@@ -10,8 +10,8 @@ use crate::error::ClientError;
 use crate::limits::REQUEST_PARTITIONS_MAX;
 use crate::types::Outcomes;
 use crate::wire::{Decoder, Encoder, Result};
+use raftline_collections::CollectOrdered;
 use raftline_kafka::api::Api;
-use raftline_proto::ordering::CollectOrdered;
 use std::ops::{Range, RangeInclusive};
 
 /// A request about a list of items, such as partitions. A request without such a list has the single item `()`.

@@ -22,9 +22,9 @@ use crate::types::{
 };
 use crate::wire::{Budget, Result};
 use pool::Pool;
+use raftline_collections::Order;
 use raftline_proto::access::Operation;
 use raftline_proto::ids::Offset;
-use raftline_proto::ordering::Order;
 use raftline_proto::time::Timestamp;
 use std::collections::BTreeMap;
 use std::sync::Arc;

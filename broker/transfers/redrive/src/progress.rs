@@ -10,8 +10,8 @@
 //! Every value must be an unsigned number, because earlier releases reject a topic that holds anything else.
 
 use crate::records::{ConsumedRecord, Record, TopicPartition};
+use raftline_collections::CollectOrdered;
 use raftline_proto::ids::{Offset, PartitionIndex};
-use raftline_proto::ordering::CollectOrdered;
 use std::collections::BTreeMap;
 use std::ops::Range;
 

@@ -5,7 +5,7 @@ use crate::support::failure::{Code, OrCode as _, fail, failure, require};
 use anyhow::Context as _;
 use raftline_client::TopicPartition;
 use raftline_proto::ids::{Offset, PartitionIndex};
-use raftline_security::text::describe_json_error;
+use raftline_text::describe_json_error;
 use serde_json::Value;
 use std::collections::BTreeMap;
 

@@ -3,7 +3,7 @@
 use crate::support::clock;
 use crate::support::output::count;
 use anyhow::Context as _;
-use raftline_proto::ordering::Order;
+use raftline_collections::Order;
 use serde::Serialize;
 use std::fs::File;
 use std::os::unix::fs::FileExt;

@@ -8,7 +8,7 @@ use clap::Args;
 use futures_util::future::join_all;
 use raftline_client::descriptions::{ClientConnection, LogLevel};
 use raftline_client::{Admin, AdminError, NodeId};
-use raftline_proto::ordering::Order;
+use raftline_collections::Order;
 use serde_json::json;
 use std::cmp::Reverse;
 use std::time::Duration;

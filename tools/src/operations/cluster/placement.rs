@@ -2,7 +2,7 @@
 
 use crate::support::partitions::{destination, is_moving};
 use raftline_client::descriptions::{ClusterMetadata, PartitionInfo, TopicInfo};
-use raftline_proto::ordering::CollectOrdered;
+use raftline_collections::CollectOrdered;
 use raftline_shard::topic_configs::machines::machine_of;
 use std::collections::BTreeSet;
 

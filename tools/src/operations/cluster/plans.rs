@@ -8,10 +8,10 @@ use raftline_balancer::plan::{Obstacle, Task};
 use raftline_balancer::planner;
 use raftline_client::Admin;
 use raftline_client::descriptions::{BrokerInfo, ClusterMetadata, PartitionInfo, TopicInfo};
+use raftline_collections::CollectOrdered;
 use raftline_proto::balancer::BalancerSettings;
 use raftline_proto::balancer_api::{self as pb, plan_request};
 use raftline_proto::ids::{NodeId, PartitionIndex, TopicId};
-use raftline_proto::ordering::CollectOrdered;
 use raftline_shard::topic_configs::machines::machine_of;
 use std::collections::BTreeSet;
 

@@ -12,8 +12,8 @@ use raftline_client::ErrorCode;
 use raftline_client::descriptions::{
     BrokerInfo, PartitionInfo, PartitionRecovery, ReplicaStatus, TopicInfo,
 };
+use raftline_collections::Order;
 use raftline_proto::ids::NodeId;
-use raftline_proto::ordering::Order;
 use raftline_shard::controller::internal_topics::TRANSACTIONS;
 use serde_json::{Value, json};
 use std::io::{self, Write as _};

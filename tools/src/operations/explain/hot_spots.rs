@@ -2,8 +2,8 @@
 
 use super::explanation::Explanation;
 use raftline_client::Admin;
+use raftline_collections::Order;
 use raftline_proto::balancer_api as pb;
-use raftline_proto::ordering::Order;
 use std::cmp::Reverse;
 use std::time::Duration;
 

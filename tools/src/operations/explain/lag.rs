@@ -8,7 +8,7 @@ use crate::support::global_options::GlobalOptions;
 use crate::support::output::count;
 use crate::support::snapshot::take_snapshot;
 use raftline_client::{Admin, AdminError, GroupDescription, GroupPartition, Offset};
-use raftline_proto::ordering::Order;
+use raftline_collections::Order;
 use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::time::Duration;

@@ -8,7 +8,7 @@ use crate::support::output::brokers;
 use crate::support::scrapes::{ScrapeInterval, intervals, milliseconds, scrape_all};
 use anyhow::Context as _;
 use raftline_client::Admin;
-use raftline_proto::ordering::Order;
+use raftline_collections::Order;
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -6,7 +6,7 @@ use crate::support::snapshot::{ClusterSnapshot, replica};
 use raftline_admin::findings::{STALL_ADVICE, unserved};
 use raftline_client::AdminError;
 use raftline_client::descriptions::{NodeStatus, PartitionInfo, ReplicaStatus};
-use raftline_proto::ordering::Order;
+use raftline_collections::Order;
 
 struct PartitionView<'a> {
     sight: &'a ClusterSnapshot,

@@ -1,7 +1,7 @@
 //! A read-only implementation of the storage crate's disk, so that no bug in an offline command can change a file.
 
 use bytes::Bytes;
-use raftline_proto::ordering::Order;
+use raftline_collections::Order;
 use raftline_storage::{Disk, DiskFile};
 use std::fs::File;
 use std::io::{self, IoSlice};

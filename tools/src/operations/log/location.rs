@@ -3,10 +3,10 @@
 use super::disk::ReadOnlyDisk;
 use crate::support::failure::{Code, fail};
 use anyhow::Context as _;
+use raftline_collections::Order;
 use raftline_executor::shard_dirs::{self, check_promised, current_dir, is_staged};
 use raftline_identity::{CopyPolicy, Identity};
 use raftline_proto::ids::{GroupId, Position};
-use raftline_proto::ordering::Order;
 use raftline_storage::segment::{HEAD_BYTES_MAX, SegmentHeader, sequence_of};
 use raftline_storage::{Disk, DiskFile, Log, OpenError, Overlay, StateFile, log_dir};
 use std::collections::HashMap;

@@ -3,8 +3,8 @@
 use crate::support::output::{self, table};
 use raftline_client::descriptions::{ClusterMetadata, PartitionInfo};
 use raftline_client::{Admin, AdminError, StartAt, TopicPartition};
+use raftline_collections::Order;
 use raftline_proto::ids::PartitionIndex;
-use raftline_proto::ordering::Order;
 
 /// Describes a broker's addresses and replicas.
 pub(super) fn broker(cluster: &ClusterMetadata, name: &str) -> String {

@@ -5,7 +5,7 @@ use crate::support::output;
 use crate::support::scrapes::{Scrapes, intervals, milliseconds};
 use TopMeasure::{ByteRate, Bytes, Count, Mean, Rate, Share};
 use raftline_client::descriptions::ClusterMetadata;
-use raftline_proto::ordering::{CollectOrdered, Order};
+use raftline_collections::{CollectOrdered, Order};
 use serde_json::{Value, json};
 use std::cmp::Ordering;
 use std::collections::{BTreeSet, HashMap, VecDeque};

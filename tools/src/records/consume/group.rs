@@ -17,7 +17,7 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::support::signals::StopSignals;
-use raftline_proto::ordering::CollectOrdered;
+use raftline_collections::CollectOrdered;
 use std::time::{Duration, Instant};
 
 /// Prints records until a stop condition or signal. Then commits and leaves the group, so that the next member resumes

@@ -4,8 +4,8 @@ use super::ConsumeArgs;
 use crate::support::partitions::offset_ranges;
 use crate::support::requests::read_all;
 use raftline_client::{Admin, ConsumeError, ConsumedRecord, Consumer, StartAt, TopicPartition};
+use raftline_collections::CollectOrdered;
 use raftline_proto::ids::Offset;
-use raftline_proto::ordering::CollectOrdered;
 use std::collections::BTreeMap;
 use std::io::{self, Write};
 

@@ -15,7 +15,7 @@ use raftline_client::{
     AcknowledgeError, Admin, Client, Confirmation, ErrorCode, QueueConsumer, QueueConsumerConfig,
     QueueDelivery, TopicPartition,
 };
-use raftline_proto::ordering::CollectOrdered;
+use raftline_collections::CollectOrdered;
 use std::collections::{BTreeSet, HashSet};
 use tokio::time::{Instant, sleep, timeout};
 

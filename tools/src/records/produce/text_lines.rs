@@ -7,7 +7,7 @@ use super::kcat::KcatRecord;
 use crate::support::lines::Lines;
 use crate::support::output::note;
 use bytes::Bytes;
-use raftline_security::text;
+use raftline_text as text;
 use std::io::{self, Cursor, Read};
 
 /// How the command uses an input line.

@@ -10,7 +10,7 @@ use crate::support::global_options::GlobalOptions;
 use crate::support::output::printable;
 use anyhow::bail;
 use raftline_client::{RedisReply, RedisTable};
-use raftline_proto::ordering::Order;
+use raftline_collections::Order;
 use serde_json::{Value, json};
 use std::io::Write as _;
 use std::os::unix::ffi::OsStrExt as _;

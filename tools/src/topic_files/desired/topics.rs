@@ -4,7 +4,7 @@ use super::Desired;
 use crate::support::units;
 use crate::topic_files::limits::CONFIG_NAME_BYTES_MAX;
 use crate::topic_files::node::{Content, Node, Place, check_not_octal, insert_new};
-use raftline_proto::ordering::CollectOrdered;
+use raftline_collections::CollectOrdered;
 use raftline_shard::controller::internal_topics::is_internal;
 use raftline_shard::controller::topic_names::check_topic_name;
 use raftline_shard::topic_configs::{ConfigKey, ConfigKind, check_config, check_config_name};

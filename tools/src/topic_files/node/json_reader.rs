@@ -1,7 +1,7 @@
 //! Reads JSON. `serde_json::Value` would lose the lines, duplicate keys and the spelling of numbers.
 
 use super::{Content, Lines, Node, Place, insert_new};
-use raftline_security::text::describe_json_error;
+use raftline_text::describe_json_error;
 use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;

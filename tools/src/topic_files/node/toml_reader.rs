@@ -1,7 +1,7 @@
 //! Reads TOML. Its parser rejects duplicate keys.
 
 use super::{Content, Lines, Node};
-use raftline_security::text::pasted_character_hint;
+use raftline_text::pasted_character_hint;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use toml::de::{DeTable, DeValue};

@@ -2,7 +2,7 @@
 
 use super::{Content, Node, Place, insert_new};
 use crate::topic_files::limits::COPIED_BYTES_MAX;
-use raftline_security::text::pasted_character_hint;
+use raftline_text::pasted_character_hint;
 use saphyr_parser::{Event, Parser, ScalarStyle, StrInput};
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;

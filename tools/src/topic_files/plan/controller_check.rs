@@ -2,9 +2,9 @@
 //! requests that only validate.
 
 use crate::topic_files::cluster_state::{ClusterState, TopicState};
+use raftline_collections::CollectOrdered;
 use raftline_proto::ids::{GroupId, Incarnation, NodeId, TopicId};
 use raftline_proto::metadata::{BrokerRecord, PartitionRecord};
-use raftline_proto::ordering::CollectOrdered;
 use raftline_shard::config::TopicDefaults;
 use raftline_shard::controller::plan::plan;
 use raftline_shard::controller::situation::{Quorum, Situation};

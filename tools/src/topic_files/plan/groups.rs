@@ -3,7 +3,7 @@
 use super::{Action, Plan, controller_check};
 use crate::topic_files::cluster_state::ClusterState;
 use crate::topic_files::desired::Group;
-use raftline_proto::ordering::CollectOrdered;
+use raftline_collections::CollectOrdered;
 use raftline_shard::types::{ControllerCommand, ControllerError};
 use std::collections::BTreeMap;
 

@@ -5,7 +5,7 @@ use crate::topic_files::cluster_state::{ClusterState, SubjectState};
 use crate::topic_files::desired::{Desired, Schema, referenced_subject};
 use anyhow::{anyhow, bail};
 use raftline_client::descriptions::{SchemaReference, SchemaText, SubjectChange};
-use raftline_proto::ordering::CollectOrdered;
+use raftline_collections::CollectOrdered;
 use raftline_schemas::{
     Language, ParsedSchema, Reference, Validation, canonical_form, parse_with, stored_text,
 };

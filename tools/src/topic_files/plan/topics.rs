@@ -8,8 +8,8 @@ use crate::topic_files::cluster_state::{ClusterState, TopicState, should_inherit
 use crate::topic_files::desired::{Topic, normal_value};
 use crate::topic_files::node::Place;
 use raftline_client::NewTopic;
+use raftline_collections::CollectOrdered;
 use raftline_proto::ids::TopicId;
-use raftline_proto::ordering::CollectOrdered;
 use raftline_shard::topic_configs::machines::machine_of;
 use raftline_shard::topic_configs::tables::is_table;
 use raftline_shard::topic_configs::{Settings, capped};

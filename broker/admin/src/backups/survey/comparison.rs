@@ -1,7 +1,7 @@
 //! Finds out from the brokers' answers which of them share a bucket.
 
+use raftline_collections::CollectOrdered;
 use raftline_proto::ids::NodeId;
-use raftline_proto::ordering::CollectOrdered;
 use raftline_services::inquiry::survey::{BucketReport, Report, Search, SearchOutcome, Sighting};
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -2,9 +2,9 @@
 
 use super::Verdict;
 use super::comparison::{Answers, Comparison};
+use raftline_collections::CollectOrdered;
 use raftline_proto::backups::{BackupSettings, BackupState, BucketId};
 use raftline_proto::ids::NodeId;
-use raftline_proto::ordering::CollectOrdered;
 use raftline_services::inquiry::survey::SearchOutcome;
 use raftline_services::tiering::guard::MARKER_ADVICE;
 use raftline_services::tiering::warnings::BucketWarning;

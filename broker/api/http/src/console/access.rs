@@ -4,12 +4,12 @@ use super::{Action, Body, Done, ViewQuery, ViewResult, Viewer, done, listing, un
 use crate::json::{HttpError, JsonBody};
 use crate::limits::ROWS_MAX;
 use raftline_admin::blocking::spawn_blocking;
+use raftline_collections::CollectOrdered;
 use raftline_proto::access::{
     AccessRecord, Acl, Operation, PatternType, Permission, QuotaEntity, QuotaRate, ResourceType,
     ScramMechanism,
 };
 use raftline_proto::limits::SCRAM_ITERATIONS;
-use raftline_proto::ordering::CollectOrdered;
 use raftline_security::{Secret, random_bytes, scram};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;

@@ -7,9 +7,9 @@ use super::{
 use crate::json::{HttpError, JsonBody};
 use crate::limits::{DRAIN_STEP_TIME, ROWS_MAX};
 use axum::Json;
+use raftline_collections::CollectOrdered;
 use raftline_proto::ids::{NodeId, PartitionIndex};
 use raftline_proto::metadata::PartitionRecord;
-use raftline_proto::ordering::CollectOrdered;
 use raftline_services::inquiry::Inquiry;
 use raftline_services::inquiry::documents::{BrokerConfig, ReplicaLogState};
 use raftline_shard::controller::broker_configs::{CORDONED_LOG_DIRS, LEADER_PRIORITY};

@@ -5,6 +5,7 @@ use super::{Action, Done, ViewQuery, ViewResult, Viewer, done, list_view, not_fo
 use crate::json::HttpError;
 use crate::limits::{ENDS_MAX, INQUIRY_WAIT};
 use futures_util::future::join_all;
+use raftline_collections::CollectOrdered;
 use raftline_coordinators::consumer_groups::assignment_of;
 use raftline_coordinators::consumer_groups::limits::NAME_BYTES_MAX;
 use raftline_coordinators::consumer_groups::record::Assignment;
@@ -13,7 +14,6 @@ use raftline_coordinators::consumer_groups::types::{
 };
 use raftline_proto::access::{Operation, Resource};
 use raftline_proto::ids::GroupId;
-use raftline_proto::ordering::CollectOrdered;
 use raftline_services::audit::{self, AuditedChange, changes};
 use raftline_services::groups::router::{AllGroups, CoordinatorAnswer};
 use serde::Serialize;

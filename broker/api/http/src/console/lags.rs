@@ -8,8 +8,8 @@ use crate::json::HttpError;
 use crate::limits::{
     LAG_AGE_MAX, LAG_GROUPS_AT_ONCE, LAG_GROUPS_MAX, LAG_OFFSETS_MAX, LAG_SURVEY_TIMEOUT,
 };
+use raftline_collections::Order;
 use raftline_proto::access::{Operation, Resource};
-use raftline_proto::ordering::Order;
 use serde::Serialize;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;

@@ -2,8 +2,8 @@
 
 use super::{ViewQuery, ViewResult, Viewer, list_view, listing};
 use raftline_admin::operations::links::{DescribeLink, ListLinks};
+use raftline_collections::Order;
 use raftline_proto::link_api::{self as pb, PartitionState};
-use raftline_proto::ordering::Order;
 use serde::Serialize;
 
 #[derive(Serialize)]

@@ -12,10 +12,10 @@ use crate::limits::{
 };
 use axum::http::StatusCode;
 use bytes::Bytes;
+use raftline_collections::{CollectOrdered, Order};
 use raftline_proto::access::Operation;
 use raftline_proto::batch::{BatchError, BatchHeader, BatchView};
 use raftline_proto::ids::NodeId;
-use raftline_proto::ordering::{CollectOrdered, Order};
 use raftline_services::inquiry::{BrowseFrom, Inquiry, json_text};
 use rows::{MessageRow, RecordOutcome, Selection, Selector};
 use serde::Serialize;

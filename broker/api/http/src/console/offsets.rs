@@ -5,6 +5,7 @@ use super::{
 };
 use crate::json::HttpError;
 use futures_util::future::join_all;
+use raftline_collections::CollectOrdered;
 use raftline_coordinators::consumer_groups::limits::REQUEST_PARTITIONS_MAX;
 use raftline_coordinators::consumer_groups::types::{
     CommitOffset, GroupRequest, GroupResponse, OffsetCommit, TopicPartition,
@@ -12,7 +13,6 @@ use raftline_coordinators::consumer_groups::types::{
 use raftline_proto::access::{Operation, Resource};
 use raftline_proto::ids::NodeId;
 use raftline_proto::metadata::PartitionRecord;
-use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::transactions::Isolation;
 use raftline_services::audit::changes;
 use raftline_services::inquiry::{BrowseFrom, Inquiry, json_text};

@@ -8,10 +8,10 @@ use super::{
 use crate::json::HttpError;
 use crate::limits::LAG_PARTITIONS_MAX;
 use futures_util::future::join_all;
+use raftline_collections::CollectOrdered;
 use raftline_proto::access::{Operation, Resource};
 use raftline_proto::ids::GroupId;
 use raftline_proto::metadata::PartitionRecord;
-use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::shares::{Code, Description, Failure, LogPosition, Partition};
 use raftline_proto::transactions::Isolation;
 use raftline_services::inquiry::json_text;

@@ -5,11 +5,11 @@ use crate::json::HttpError;
 use crate::limits::{INQUIRY_WAIT, LOCK_KEYS_MAX, ROWS_MAX, TABLE_VALUE_BYTES_MAX};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use raftline_collections::Order;
 use raftline_proto::access::{Operation, QuotaKind, Resource};
 use raftline_proto::etcdserverpb::{
     LeaseLeasesRequest, LeaseTimeToLiveRequest, RangeRequest, RangeResponse,
 };
-use raftline_proto::ordering::Order;
 use raftline_proto::resp::reply::{RedisReply, decode_replies};
 use raftline_proto::resp::request::encode_command;
 use raftline_proto::table::UsageRequest;

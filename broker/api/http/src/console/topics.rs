@@ -7,8 +7,8 @@ use super::{
 use crate::json::{HttpError, JsonBody};
 use crate::limits::USAGE_AGE_MAX;
 use raftline_admin::inspection::usage::TopicUsage;
+use raftline_collections::Order;
 use raftline_proto::access::{Operation, Resource};
-use raftline_proto::ordering::Order;
 use raftline_proto::time::Monotonic;
 use raftline_services::inquiry::{Inquiry, json_text};
 use raftline_services::partitions::Writable;

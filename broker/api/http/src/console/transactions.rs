@@ -2,10 +2,10 @@
 
 use super::{Action, Done, ViewQuery, ViewResult, Viewer, done, list_view, unavailable};
 use crate::json::HttpError;
+use raftline_collections::Order;
 use raftline_coordinators::transactions::record::TransactionState;
 use raftline_coordinators::transactions::types::TransactionError;
 use raftline_proto::access::{Operation, Resource};
-use raftline_proto::ordering::Order;
 use raftline_proto::time::Timestamp;
 use raftline_services::transactions::Reach;
 use serde::Serialize;

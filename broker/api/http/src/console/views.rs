@@ -3,10 +3,10 @@
 
 use super::access::AclFields;
 use super::{ViewQuery, ViewResult, Viewer, VisibleTotal, list_view, listing, not_found};
+use raftline_collections::CollectOrdered;
 use raftline_config::security::AclMode;
 use raftline_proto::access::{Operation, Resource};
 use raftline_proto::ids::{NodeId, SchemaId};
-use raftline_proto::ordering::CollectOrdered;
 use raftline_services::admission::subjects::subject_resource;
 use raftline_services::inquiry::documents::ReplicaLogState;
 use raftline_services::inquiry::{Inquiry, json_text};

@@ -1,7 +1,7 @@
 //! Presents the log filter as named loggers with one level each, as Kafka's tools expect.
 
 use super::level::{LogLevelError, edit_level, level};
-use raftline_proto::ordering::CollectOrdered;
+use raftline_collections::CollectOrdered;
 use std::collections::BTreeMap;
 use tracing::level_filters::LevelFilter;
 

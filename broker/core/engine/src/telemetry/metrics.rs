@@ -4,8 +4,8 @@
 use crate::telemetry::counters::{Count, Distribution, DistributionSnapshot};
 use crate::telemetry::refusals::Refusals;
 use parking_lot::{Mutex, RwLock};
+use raftline_collections::{CollectOrdered, Order};
 use raftline_proto::ids::{GroupId, NodeId};
-use raftline_proto::ordering::{CollectOrdered, Order};
 use raftline_proto::time::Monotonic;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;

@@ -12,9 +12,9 @@
 //! broker can know that.
 
 use crate::view::NodeView;
+use raftline_collections::Order;
 use raftline_executor::payload::{PeerBody, PeerMessage, PeerSender, SendOutcome};
 use raftline_proto::ids::{GroupId, Index, NodeId};
-use raftline_proto::ordering::Order;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;

@@ -3,11 +3,11 @@
 use super::{
     Restore, RestoreError, RestoredPartition, inherited, should_regain_replicas, skip_lost_terms,
 };
+use raftline_collections::{CollectOrdered, Order};
 use raftline_proto::ids::{ClusterId, GroupId, NodeId, Offset, Term};
 use raftline_proto::link_state::LinkState;
 use raftline_proto::manifest::Manifest;
 use raftline_proto::metadata::{HistoryStamp, PartitionRecord, ReplicaChanges, Setback};
-use raftline_proto::ordering::{CollectOrdered, Order};
 use raftline_shard::image::{MetadataImage, TopicImage};
 use raftline_shard::topic_configs::machines::machine_of;
 use std::collections::{BTreeMap, BTreeSet};

@@ -4,8 +4,8 @@
 //! a later leader replaced, so it is used only as far as it demonstrably has the same history.
 
 use super::{LogCopy, Piece};
+use raftline_collections::{CollectOrdered, Order};
 use raftline_proto::ids::{EntryId, Index, Offset, Term};
-use raftline_proto::ordering::{CollectOrdered, Order};
 use raftline_shard::limits::RECOVERY_TERMS;
 use raftline_storage::salvage::Fragment;
 use std::cmp::Reverse;

@@ -2,11 +2,11 @@
 
 use super::{id_bytes, topic_id};
 use bytes::Bytes;
+use raftline_collections::CollectOrdered;
 use raftline_proto::access::AccessRecord;
 use raftline_proto::ids::Offset;
 use raftline_proto::links::{Cutover, LinkChange, LinkRecord, TopicLink};
 use raftline_proto::metadata::MetadataRecord;
-use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::payload::{decode_metadata, encode_metadata};
 use raftline_proto::peer as pb;
 use raftline_proto::peer::change_link::Action;

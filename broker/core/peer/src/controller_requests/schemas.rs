@@ -1,8 +1,8 @@
 //! Converts schema changes to and from protobuf.
 
+use raftline_collections::CollectOrdered;
 use raftline_proto::ids::SchemaId;
 use raftline_proto::metadata::{Schema, SchemaReference};
-use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::peer as pb;
 use raftline_proto::peer::change_schemas::Change;
 use raftline_shard::image::schemas::{SubjectImage, SubjectVersion};

@@ -2,7 +2,7 @@
 //! parses a schema and prints it again, so its text can differ from the registered one.
 
 use super::{PRIMITIVES, namespace_of};
-use crate::ordering::Order;
+use raftline_collections::Order;
 use serde_json::{Map, Value};
 use std::collections::HashSet;
 

@@ -3,7 +3,7 @@
 use super::difference::{Bound, BoundCodes, JsonComparison, JsonDifference, NodeRef, bound};
 use super::graph::{Additional, ObjectRules};
 use crate::comparison::{ComparisonResult, Incompatibility};
-use crate::ordering::Order;
+use raftline_collections::Order;
 use regex::RegexBuilder;
 
 /// An object schema's node and its constraints.

@@ -5,7 +5,7 @@ use super::graph::{
     Additional, ArrayRules, Criterion, JsonGraph, Node, NodeId, NumberRules, ObjectRules, Shape,
     StringRules,
 };
-use crate::ordering::inserted;
+use raftline_collections::CollectOrdered;
 use referencing::{Draft, Error, Resolver};
 use serde_json::{Map, Value};
 use std::collections::{HashMap, HashSet, VecDeque};
@@ -254,13 +254,19 @@ impl<'r> JsonReader<'r> {
 
     fn object(&mut self, members: &'r Members, scope: Scope<'_, 'r>) -> Result<ObjectRules, Error> {
         let mut rules = ObjectRules {
-            properties: inserted(self.children(members, "properties", scope)?),
-            required: inserted(names(members.get("required"))),
+            properties: self
+                .children(members, "properties", scope)?
+                .into_iter()
+                .collect_map(),
+            required: names(members.get("required")).into_iter().collect_set(),
             patterns: self.children(members, "patternProperties", scope)?,
             additional: self.rest(members.get("additionalProperties"), scope)?,
             unevaluated: self.modern_child(members, "unevaluatedProperties", scope)?,
             dependent_names: Default::default(),
-            dependent_schemas: inserted(self.children(members, "dependentSchemas", scope)?),
+            dependent_schemas: self
+                .children(members, "dependentSchemas", scope)?
+                .into_iter()
+                .collect_map(),
             count_max: number(members, "maxProperties"),
             count_min: number(members, "minProperties"),
         };
@@ -273,9 +279,10 @@ impl<'r> JsonReader<'r> {
                 .flatten()
             {
                 if dependency.is_array() {
-                    rules
-                        .dependent_names
-                        .insert(name.clone(), inserted(names(Some(dependency))));
+                    rules.dependent_names.insert(
+                        name.clone(),
+                        names(Some(dependency)).into_iter().collect_set(),
+                    );
                 } else {
                     rules
                         .dependent_schemas

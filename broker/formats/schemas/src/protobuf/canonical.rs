@@ -4,11 +4,11 @@
 //! because it is the default.
 
 use super::{order, printer};
-use crate::ordering::Order;
 use prost_reflect::prost_types::field_descriptor_proto::Type;
 use prost_reflect::prost_types::{
     DescriptorProto, EnumDescriptorProto, FieldDescriptorProto, FileDescriptorProto,
 };
+use raftline_collections::Order;
 
 pub(super) fn canonical_form(mut file: FileDescriptorProto, edition: Option<&str>) -> String {
     scope(

@@ -7,8 +7,8 @@ use super::graph::{FieldType, Message, MessageField, MessageId, ProtobufGraph, S
 use crate::comparison::{
     Comparison, ComparisonResult, Incompatibility, Rules, TooComplex, compare,
 };
-use crate::ordering::Order;
 use prost_reflect::Cardinality;
+use raftline_collections::Order;
 use std::collections::{BTreeMap, HashSet};
 
 pub(crate) fn incompatibilities(

@@ -1,9 +1,9 @@
 //! A Protobuf file as a graph of its messages and of the imported messages that their fields use.
 
-use crate::ordering::inserted;
 use prost_reflect::{
     Cardinality, FieldDescriptor, FileDescriptor, Kind, MessageDescriptor, Syntax,
 };
+use raftline_collections::CollectOrdered;
 use std::collections::{BTreeMap, HashMap};
 
 /// The index of a message in its graph.
@@ -129,7 +129,9 @@ impl Builder<'_> {
         messages: impl Iterator<Item = MessageDescriptor>,
     ) -> BTreeMap<String, MessageId> {
         let messages = messages.filter(|message| !message.is_map_entry());
-        inserted(messages.map(|message| (message.name().to_owned(), self.id_of(message))))
+        messages
+            .map(|message| (message.name().to_owned(), self.id_of(message)))
+            .collect_map()
     }
 
     fn message(&mut self, message: &MessageDescriptor) -> Message {
@@ -142,11 +144,10 @@ impl Builder<'_> {
         Message {
             name: name.to_owned(),
             is_imported: message.parent_file() != *self.own,
-            fields: inserted(
-                message
-                    .fields()
-                    .map(|field| (field.number(), self.field(&field))),
-            ),
+            fields: message
+                .fields()
+                .map(|field| (field.number(), self.field(&field)))
+                .collect_map(),
             messages: self.inner(message.child_messages()),
         }
     }

@@ -4,12 +4,12 @@
 use super::dialects::WRAPPED_VALUE;
 use super::printer::{is_printed, quoted};
 use super::tokens::{Tokens, join};
-use crate::ordering::Order;
 use prost_reflect::prost::Message;
 use prost_reflect::prost_types::UninterpretedOption;
 use prost_reflect::{
     DescriptorPool, DynamicMessage, Kind, MessageDescriptor, ReflectMessage, Value,
 };
+use raftline_collections::Order;
 
 /// The interpreted options of a file, message, field or other declaration.
 pub(super) struct ElementOptions {

@@ -3,7 +3,7 @@
 //! default.
 
 use super::tokens::Tokens;
-use crate::ordering::Order;
+use raftline_collections::Order;
 
 /// Returns the file without comments or needless white space, with imports, options, reservations and fields sorted.
 pub(super) fn ordered(source: &str) -> String {

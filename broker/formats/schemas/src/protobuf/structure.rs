@@ -7,11 +7,11 @@ use super::elements::{present, take_options, walk};
 use super::options::ElementOptions;
 use super::printer::json_name;
 use crate::Validation;
-use crate::ordering::Order;
 use prost_reflect::prost::DecodeError;
 use prost_reflect::prost_types::field_descriptor_proto::{Label, Type};
 use prost_reflect::prost_types::{DescriptorProto, EnumDescriptorProto, FileDescriptorProto};
 use prost_reflect::{DynamicMessage, ReflectMessage, Value};
+use raftline_collections::Order;
 use std::collections::HashSet;
 
 /// The options that change how records are encoded or which names resolve.

@@ -8,7 +8,7 @@ use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec;
 use alloc::vec::Vec;
-use raftline_proto::ordering::{CollectOrdered, Order};
+use raftline_collections::{CollectOrdered, Order};
 
 /// A strategy for distributing partitions among members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

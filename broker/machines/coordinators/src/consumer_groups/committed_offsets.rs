@@ -8,7 +8,7 @@ use alloc::collections::btree_map::Range;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::ops::Bound::{Excluded, Included, Unbounded};
-use raftline_proto::ordering::CollectOrdered;
+use raftline_collections::CollectOrdered;
 
 /// A map from topic and partition to offset. Invariant: no inner map is empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

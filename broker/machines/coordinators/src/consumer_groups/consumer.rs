@@ -31,8 +31,8 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
+use raftline_collections::CollectOrdered;
 use raftline_machines::machine::TopicSummary;
-use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::time::{Monotonic, Timestamp};
 use topic_tracker::TopicTracker;
 

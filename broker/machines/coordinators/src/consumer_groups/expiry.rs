@@ -16,7 +16,7 @@ use super::record::{GroupRecord, OffsetValue};
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::ops::Bound::{Included, Unbounded};
-use raftline_proto::ordering::CollectOrdered;
+use raftline_collections::CollectOrdered;
 use raftline_proto::time::Timestamp;
 
 impl LeaderContext<'_> {

@@ -16,7 +16,7 @@ use alloc::format;
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-use raftline_proto::ordering::CollectOrdered;
+use raftline_collections::CollectOrdered;
 
 pub(super) type TopicNames = BTreeSet<String>;
 

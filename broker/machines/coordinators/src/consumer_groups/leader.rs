@@ -18,8 +18,8 @@ use alloc::borrow::ToOwned;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
+use raftline_collections::CollectOrdered;
 use raftline_machines::history::LogHistory;
-use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::time::{Monotonic, Now};
 use raftline_shard::types::RequestId;
 

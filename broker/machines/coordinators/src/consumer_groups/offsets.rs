@@ -19,7 +19,7 @@ use super::types::{
 use alloc::collections::BTreeSet;
 use alloc::string::String;
 use alloc::vec::Vec;
-use raftline_proto::ordering::CollectOrdered;
+use raftline_collections::CollectOrdered;
 use raftline_shard::types::RequestId;
 
 impl LeaderContext<'_> {

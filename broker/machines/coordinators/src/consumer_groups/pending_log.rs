@@ -12,8 +12,8 @@ use super::types::{Answer, GroupError, GroupOutput, GroupResponse};
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::string::String;
 use alloc::vec::Vec;
+use raftline_collections::CollectOrdered;
 use raftline_machines::limits::APPEND_BYTES;
-use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::time::{Monotonic, Now};
 use raftline_shard::types::RequestId;
 

@@ -17,8 +17,8 @@ use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::string::String;
 use core::time::Duration;
+use raftline_collections::CollectOrdered;
 use raftline_proto::limits::TOPIC_NAME_BYTES_MAX;
-use raftline_proto::ordering::CollectOrdered;
 
 /// Validates a request without looking at its group.
 ///

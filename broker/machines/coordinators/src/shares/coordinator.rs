@@ -10,6 +10,7 @@ use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
+use raftline_collections::{CollectOrdered, Order};
 use raftline_machines::history::LogHistory;
 use raftline_machines::machine::{
     Abort, EncodedRecord, Expiry, Integrity, LoadError, Machine, Output, Outputs, State,
@@ -17,7 +18,6 @@ use raftline_machines::machine::{
 };
 use raftline_proto::batch::Record;
 use raftline_proto::ids::{Offset, Term, TopicId};
-use raftline_proto::ordering::{CollectOrdered, Order};
 use raftline_proto::shares::reply::Response;
 use raftline_proto::shares::request::Operation;
 use raftline_proto::shares::{Code, Empty, Failure, Membership, Request};

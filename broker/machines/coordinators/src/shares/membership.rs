@@ -10,8 +10,8 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
+use raftline_collections::CollectOrdered;
 use raftline_proto::ids::TopicId;
-use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::shares::listings::Listing;
 use raftline_proto::shares::{
     AssignedTopic, Assignment, Code, Failure, Group, Heartbeat, Listings, Member, Membership,

@@ -9,7 +9,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::ops::Range;
-use raftline_proto::ordering::CollectOrdered;
+use raftline_collections::CollectOrdered;
 use raftline_proto::shares::page::Run;
 use raftline_proto::shares::{Cause, Message, Page, StoredPage};
 use raftline_proto::time::Timestamp;

@@ -21,11 +21,11 @@ use crate::fields::{
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
+use raftline_collections::CollectOrdered;
 use raftline_machines::machine::KeyValue;
 use raftline_proto::cursor::{Reader, Writer};
 use raftline_proto::ids::{GroupId, ProducerId};
 use raftline_proto::metadata::HistoryStamp;
-use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::time::Timestamp;
 use raftline_proto::transactions::{Producer, Serial};
 

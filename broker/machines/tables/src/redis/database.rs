@@ -15,7 +15,7 @@ use alloc::collections::BTreeSet;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::mem;
-use raftline_proto::ordering::CollectOrdered;
+use raftline_collections::CollectOrdered;
 use raftline_shard::topic_configs::notifications::NotificationFlags;
 
 /// The reason why a command gets an error reply.

@@ -22,8 +22,8 @@ use crate::tables::work::WorkMeter;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use bytes::Bytes;
+use raftline_collections::CollectOrdered;
 use raftline_machines::machine::{Abort, Output};
-use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::redis::feed_event::Event;
 use raftline_proto::redis::{
     FeedEvent, FeedEvents, FeedPoll, FeedUpdate, Invalidation, Publication, SubscriptionChange,

@@ -18,10 +18,10 @@ use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec;
 use alloc::vec::Vec;
+use raftline_collections::CollectOrdered;
 use raftline_proto::ids::{Offset, TopicId};
 use raftline_proto::links::{CopyPhase, Cutover, LinkChange, TopicLink};
 use raftline_proto::metadata::MetadataRecord;
-use raftline_proto::ordering::CollectOrdered;
 
 /// The copy that a link creates of a source topic.
 pub(super) struct NewTopic<'a> {

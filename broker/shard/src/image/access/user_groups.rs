@@ -5,7 +5,7 @@ use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::string::String;
 use alloc::sync::Arc;
-use raftline_proto::ordering::CollectOrdered;
+use raftline_collections::CollectOrdered;
 
 /// The groups of one login, as a text with one principal on each line, in ascending order.
 ///

@@ -7,8 +7,8 @@ use crate::report::{ReplicaLoad, Traffic};
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use raftline_collections::{CollectOrdered, Order};
 use raftline_proto::ids::{GroupId, NodeId};
-use raftline_proto::ordering::{CollectOrdered, Order};
 use raftline_shard::controller::broker_configs::{is_cordoned, leader_priority};
 use raftline_shard::topic_configs::machines::machine_of;
 

@@ -10,8 +10,8 @@ use crate::status::{Delay, Pause};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::time::Duration;
+use raftline_collections::CollectOrdered;
 use raftline_proto::ids::{Index, NodeId};
-use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::time::Monotonic;
 
 /// The history of the brokers since this one became the controller. Earlier observations are not used, because they

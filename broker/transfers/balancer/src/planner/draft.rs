@@ -7,9 +7,9 @@ use crate::plan::{BrokerForecast, BrokerLoad, Move, Obstacle, Plan};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::cmp::Reverse;
+use raftline_collections::{CollectOrdered, Order};
 use raftline_proto::balancer::{BalancerSettings, MoveReason};
 use raftline_proto::ids::NodeId;
-use raftline_proto::ordering::{CollectOrdered, Order};
 
 pub(super) struct Draft<'a> {
     pub settings: BalancerSettings,

@@ -6,8 +6,8 @@ use crate::plan::Obstacle;
 use crate::report::Usage;
 use alloc::vec::Vec;
 use core::cmp::Reverse;
+use raftline_collections::Order;
 use raftline_proto::balancer::MoveReason;
-use raftline_proto::ordering::Order;
 
 /// A replica that is this many times smaller than the broker's average frees too little to be moved.
 const NEGLIGIBLE_FACTOR: u64 = 10;

@@ -5,9 +5,9 @@ use crate::layout::{Liveness, Mobility};
 use crate::limits::{TARGET_MARGIN, USAGE_PERCENT_CEILING};
 use crate::plan::{Obstacle, StuckCause};
 use core::cmp::Reverse;
+use raftline_collections::Order;
 use raftline_proto::balancer::MoveReason;
 use raftline_proto::ids::NodeId;
-use raftline_proto::ordering::Order;
 
 /// An operator's command may use all free space, but prefers brokers below the usage limit.
 pub(super) const OPERATOR_USAGE_PERCENT: u32 = 100;

@@ -10,8 +10,8 @@ use crate::limits::{GAIN_PERCENT, HOT_PERCENT, OPTIONAL_TARGET_MARGIN, TRAFFIC_T
 use crate::plan::Obstacle;
 use alloc::vec::Vec;
 use core::cmp::Reverse;
+use raftline_collections::Order;
 use raftline_proto::balancer::MoveReason;
-use raftline_proto::ordering::Order;
 
 /// The passes over all brokers. A later pass relieves the brokers that an earlier one loaded.
 const PASSES_MAX: usize = 6;

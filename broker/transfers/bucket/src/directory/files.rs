@@ -5,7 +5,7 @@ use crate::buffer::DownloadBuffer;
 use crate::limits::{LISTING_ENTRIES_MAX, RENAME_ATTEMPTS, TEMPORARY_FILE_AGE};
 use bytes::Bytes;
 use parking_lot::Mutex;
-use raftline_proto::ordering::Order;
+use raftline_collections::Order;
 use raftline_proto::time::Timestamp;
 use raftline_tiering::bucket::{BucketError, ListedObject, Listing};
 use std::fs::{self, DirBuilder, File};

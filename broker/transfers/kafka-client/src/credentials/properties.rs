@@ -1,7 +1,7 @@
 //! The syntax of Java's properties files.
 
-use raftline_proto::ordering::CollectOrdered;
-use raftline_security::text;
+use raftline_collections::CollectOrdered;
+use raftline_text as text;
 use std::collections::BTreeMap;
 
 /// The keys and values of a file. The last value of a repeated key wins.

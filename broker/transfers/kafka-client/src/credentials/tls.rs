@@ -10,7 +10,8 @@ use raftline_security::rustls::pki_types::{CertificateDer, ServerName, UnixTime}
 use raftline_security::rustls::sign::{CertifiedKey, SingleCertAndKey};
 use raftline_security::rustls::{ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
 use raftline_security::trust::TrustStore;
-use raftline_security::{files, text, tls};
+use raftline_security::{files, tls};
+use raftline_text as text;
 use std::path::Path;
 use std::sync::{Arc, LazyLock};
 

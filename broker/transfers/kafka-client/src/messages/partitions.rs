@@ -8,11 +8,11 @@ use crate::types::{
     TopicPartition,
 };
 use crate::wire::{CONSUMER, Decoder, Encoder, NO_EPOCH, Result};
+use raftline_collections::{CollectOrdered, Order};
 use raftline_kafka::api::Api;
 use raftline_kafka::error::ErrorCode;
 use raftline_kafka::uuid::Uuid;
 use raftline_proto::ids::{Offset, TopicId};
-use raftline_proto::ordering::{CollectOrdered, Order};
 use raftline_proto::time::Timestamp;
 use std::ops::RangeInclusive;
 

@@ -8,8 +8,8 @@ use crate::messages::{Request, TypedCall, outcomes};
 use crate::types::{Outcomes, TopicPartition};
 use crate::wire::{Budget, Result};
 use futures_util::future::{BoxFuture, join_all};
+use raftline_collections::CollectOrdered;
 use raftline_kafka::error::ErrorCode;
-use raftline_proto::ordering::CollectOrdered;
 use std::collections::{BTreeMap, HashMap};
 
 /// A partition or a group's name, which one broker is responsible for.

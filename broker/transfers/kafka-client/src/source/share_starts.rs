@@ -7,8 +7,8 @@ use super::{Source, routes};
 use crate::messages::groups::{DescribeShareGroupOffsets, ShareStart};
 use crate::types::{OffsetKind, Outcomes, TopicPartition};
 use crate::wire::Result;
+use raftline_collections::CollectOrdered;
 use raftline_proto::ids::Offset;
-use raftline_proto::ordering::CollectOrdered;
 use std::collections::BTreeSet;
 
 impl Source {

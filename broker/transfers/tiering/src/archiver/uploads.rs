@@ -4,10 +4,10 @@ use super::{Archiver, LeaderLog, UploadError, has_remote_records, next_offset, n
 use crate::limits::{BASE_HOLD, READ_BYTES, SCAN_BYTES_MAX};
 use crate::object::{ObjectBuilder, OpenTransactions};
 use bytes::Bytes;
+use raftline_collections::CollectOrdered;
 use raftline_proto::batch::{BatchHeader, RecordTimes};
 use raftline_proto::ids::Offset;
 use raftline_proto::manifest::{Frontier, ObjectKind, Row};
-use raftline_proto::ordering::CollectOrdered;
 use raftline_shard::types::{FetchError, Hold, TierAction, TierStatus};
 use std::ops::Range;
 use std::time::Duration;

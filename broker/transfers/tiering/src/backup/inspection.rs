@@ -13,9 +13,9 @@ use crate::inventory::{Lookup, Loss};
 use crate::limits::{CAUSES_MAX, INSPECTIONS_AT_ONCE, LOSSES_MAX};
 use crate::reader::RemoteLog;
 use futures_util::{StreamExt, stream};
+use raftline_collections::Order;
 use raftline_proto::ids::TopicId;
 use raftline_proto::manifest::ObjectKind;
-use raftline_proto::ordering::Order;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 

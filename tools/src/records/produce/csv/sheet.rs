@@ -6,7 +6,7 @@ use crate::support::output::note;
 use anyhow::{Context as _, anyhow, bail, ensure};
 use csv::{ReaderBuilder, StringRecord};
 use encoding_rs::{Encoding, UTF_8};
-use raftline_security::text::{TextError, decode_as};
+use raftline_text::{TextError, decode_as};
 use std::collections::BTreeSet;
 
 pub(super) struct Sheet {

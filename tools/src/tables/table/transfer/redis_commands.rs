@@ -4,7 +4,7 @@ use super::file::FrameWriter;
 use crate::support::failure::{Code, failure};
 use crate::tables::table::selection::key_text;
 use anyhow::ensure;
-use raftline_proto::ordering::Order;
+use raftline_collections::Order;
 use raftline_proto::resp::request::{COMMAND_BYTES_MAX, encode_command};
 use raftline_tables::redis::dump::{GroupDump, KeyDump, StreamDump, StreamId, ValueDump};
 use raftline_tables::redis::limits::STRING_BYTES_MAX;

@@ -10,7 +10,7 @@ use crate::support::output::printable;
 use crate::tables::table::selection::key_text;
 use anyhow::{Context as _, bail, ensure};
 use raftline_client::RedisReply;
-use raftline_proto::ordering::{CollectOrdered, Order};
+use raftline_collections::{CollectOrdered, Order};
 use raftline_proto::resp::request::encode_command;
 use raftline_proto::table_file::Contents;
 use raftline_tables::redis::dump::{KeyDump, Strings};

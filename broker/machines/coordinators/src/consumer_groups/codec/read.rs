@@ -18,10 +18,10 @@ use crate::fields::{
 };
 use alloc::string::String;
 use alloc::vec::Vec;
+use raftline_collections::CollectOrdered;
 use raftline_proto::cursor::Reader;
 use raftline_proto::ids::ProducerId;
 use raftline_proto::metadata::HistoryStamp;
-use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::time::Timestamp;
 use raftline_proto::transactions::Serial;
 

@@ -20,7 +20,7 @@ use crate::consumer_groups::types::{
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
-use raftline_proto::ordering::CollectOrdered;
+use raftline_collections::CollectOrdered;
 use raftline_proto::time::Monotonic;
 use raftline_shard::types::RequestId;
 

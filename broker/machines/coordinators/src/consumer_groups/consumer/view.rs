@@ -15,7 +15,7 @@ use alloc::borrow::ToOwned;
 use alloc::collections::BTreeSet;
 use alloc::string::String;
 use core::cell::LazyCell;
-use raftline_proto::ordering::CollectOrdered;
+use raftline_collections::CollectOrdered;
 
 impl ConsumerGroup {
     /// Returns the state as Kafka spells it.

@@ -8,7 +8,7 @@ use crate::tables::work::{WorkExceeded, WorkMeter, sort_units};
 use alloc::collections::BinaryHeap;
 use alloc::vec::Vec;
 use core::cmp::Reverse;
-use raftline_proto::ordering::Order;
+use raftline_collections::Order;
 
 /// A way to combine sets or sorted sets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -15,7 +15,7 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec;
 use alloc::vec::Vec;
-use raftline_proto::ordering::Order;
+use raftline_collections::Order;
 
 pub(super) fn combine(
     CommandCall { db, args, out }: CommandCall<'_>,

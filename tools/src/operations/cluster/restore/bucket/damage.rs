@@ -1,7 +1,7 @@
 //! Collects the records that a restore cannot read. They never stop it: the intact rest may be all that is left.
 
+use raftline_collections::Order;
 use raftline_proto::ids::{GroupId, Offset};
-use raftline_proto::ordering::Order;
 use raftline_tiering::inventory::Loss;
 use std::collections::HashMap;
 use std::ops::Range;

@@ -9,8 +9,8 @@ use crate::operations::cluster::restore::{
 };
 use crate::support::output;
 use crate::support::time::format_time;
+use raftline_collections::Order;
 use raftline_executor::restore::{Restore, RestoredPartition};
-use raftline_proto::ordering::Order;
 use raftline_shard::controller::internal_topics::TRANSACTIONS;
 use raftline_shard::topic_configs::Cleanup;
 use serde_json::{Value, json};

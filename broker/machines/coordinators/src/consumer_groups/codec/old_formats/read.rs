@@ -16,8 +16,8 @@ use crate::consumer_groups::types::GroupProtocol;
 use alloc::borrow::ToOwned;
 use alloc::string::String;
 use alloc::vec::Vec;
+use raftline_collections::CollectOrdered;
 use raftline_proto::cursor::Reader;
-use raftline_proto::ordering::CollectOrdered;
 use raftline_proto::time::Timestamp;
 
 type EarlierRead<T> = Result<T, RecordError>;

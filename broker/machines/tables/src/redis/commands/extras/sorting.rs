@@ -10,7 +10,7 @@ use crate::tables::limits::{CHANGE_BYTES_MAX, ENTRY_OVERHEAD_BYTES};
 use crate::tables::work::sort_units;
 use alloc::vec::Vec;
 use core::ops::Range;
-use raftline_proto::ordering::Order;
+use raftline_collections::Order;
 
 pub(super) fn find_keys(args: &[&[u8]]) -> [Range<usize>; 2] {
     let destination = SortOptions::parse(args)

@@ -1,10 +1,10 @@
 //! A map from Raft groups to their state, for lookups that happen several times for each log entry.
 
-use crate::ids::GroupId;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::ops::RangeBounds;
 use hashbrown::HashTable;
+use raftline_model::ids::GroupId;
 
 /// A map with the constant-time lookups of a hash table. It iterates in the order of the group ids, so that its users
 /// stay deterministic.

@@ -3,6 +3,7 @@
 //!
 //! Only a byte order mark or the caller selects an encoding other than UTF-8. CRLF is kept, because every parser accepts
 //! it and schemas are stored as written.
+#![forbid(unsafe_code)]
 
 use encoding_rs::{DecoderResult, Encoding, UTF_8};
 
@@ -75,27 +76,26 @@ pub fn line_at(bytes: &[u8], position: usize) -> usize {
     bytes[..position].split(|byte| *byte == b'\n').count()
 }
 
-/// Describes a JSON syntax error. Treats a trailing comma specially, because serde_json reports it at the following
-/// bracket, which is often on the next line.
-#[cfg(feature = "broker")]
+/// Describes a JSON syntax error. serde_json reports a trailing comma at
+/// the following bracket, which is often on the next line, so this names the comma's own line.
 #[must_use]
 pub fn describe_json_error(text: &str, error: &serde_json::Error) -> String {
-    if !error.to_string().starts_with("trailing comma") {
-        return format!("invalid JSON: {error}{}", pasted_character_hint(text));
-    }
-
     let line_start: usize = text
         .split_inclusive('\n')
         .take(error.line().saturating_sub(1))
         .map(str::len)
         .sum();
-    let before = &text.as_bytes()[..text.len().min(line_start + error.column())];
-    let comma = before.iter().rposition(|byte| *byte == b',').unwrap_or(0);
+    let read = &text.as_bytes()[..text.len().min(line_start + error.column())];
 
-    format!(
-        "invalid JSON: trailing comma at line {}",
-        line_at(before, comma)
-    )
+    if error.is_syntax()
+        && let [before @ .., b']' | b'}'] = read
+        && let [before_comma @ .., b','] = before.trim_ascii_end()
+    {
+        let line = line_at(before_comma, before_comma.len());
+        return format!("invalid JSON: trailing comma at line {line}");
+    }
+
+    format!("invalid JSON: {error}{}", pasted_character_hint(text))
 }
 
 /// Returns a hint to append to a syntax error if the text has a typographic space or quote, as pasted from a web page

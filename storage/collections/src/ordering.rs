@@ -40,9 +40,8 @@ impl<I: Iterator> CollectOrdered for I {}
 pub trait Order<T> {
     fn order_by(&mut self, compare: impl FnMut(&T, &T) -> Ordering);
 
-    fn order_by_key<K: Ord>(&mut self, mut key: impl FnMut(&T) -> K) {
-        self.order_by(|left, right| key(left).cmp(&key(right)));
-    }
+    /// Computes each key only once.
+    fn order_by_key<K: Ord>(&mut self, key: impl FnMut(&T) -> K);
 
     fn order(&mut self)
     where
@@ -57,6 +56,13 @@ impl<T> Order<T> for [T] {
         let indices = sorted_indices(self.len(), &mut |left, right| {
             compare(&self[left], &self[right])
         });
+
+        permute(indices, &mut |left, right| self.swap(left, right));
+    }
+
+    fn order_by_key<K: Ord>(&mut self, key: impl FnMut(&T) -> K) {
+        let keys: Vec<K> = self.iter().map(key).collect();
+        let indices = sorted_indices(keys.len(), &mut |left, right| keys[left].cmp(&keys[right]));
 
         permute(indices, &mut |left, right| self.swap(left, right));
     }
