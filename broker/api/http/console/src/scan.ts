@@ -150,12 +150,10 @@ export class Scan {
 
   private advance(lane: Lane, { next, is_at_end, times, error, warning, undecoded }: ScanProgress): void {
     this.warning ??= warning;
-    // During an upgrade, an older broker reports only that there was such a record.
-    const count = (undecoded as number | undefined) ?? (warning ? 1 : 0);
-    this.undecoded += count;
+    this.undecoded += undecoded;
 
     const window = lane.window!;
-    window.undecoded += count;
+    window.undecoded += undecoded;
     if (error) {
       this.failures.set(lane.partition, error);
       this.unanswered.delete(lane.partition);

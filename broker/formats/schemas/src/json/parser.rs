@@ -258,7 +258,7 @@ impl<'r> JsonReader<'r> {
                 .children(members, "properties", scope)?
                 .into_iter()
                 .collect_map(),
-            required: names(members.get("required")).into_iter().collect_set(),
+            required: names(members.get("required")).collect_set(),
             patterns: self.children(members, "patternProperties", scope)?,
             additional: self.rest(members.get("additionalProperties"), scope)?,
             unevaluated: self.modern_child(members, "unevaluatedProperties", scope)?,
@@ -279,10 +279,9 @@ impl<'r> JsonReader<'r> {
                 .flatten()
             {
                 if dependency.is_array() {
-                    rules.dependent_names.insert(
-                        name.clone(),
-                        names(Some(dependency)).into_iter().collect_set(),
-                    );
+                    rules
+                        .dependent_names
+                        .insert(name.clone(), names(Some(dependency)).collect_set());
                 } else {
                     rules
                         .dependent_schemas
