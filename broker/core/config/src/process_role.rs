@@ -6,10 +6,10 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 /// A broker's relation to its process.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ProcessRole {
-    /// The broker handles SIGHUP, reads the proxy variables and trims the heap.
+    /// The broker handles SIGHUP and trims the heap.
     #[default]
     Owner,
-    /// The broker leaves signals, the environment and the heap to the program around it.
+    /// The broker leaves signals and the heap to the program around it.
     Guest,
 }
 
@@ -22,14 +22,6 @@ impl ProcessRole {
             Self::Owner => Some(signal(SignalKind::hangup())?),
             Self::Guest => None,
         }))
-    }
-
-    /// Reads an environment variable. For a guest, none is set.
-    pub(crate) fn variable(self, name: &str) -> Option<String> {
-        match self {
-            Self::Owner => std::env::var(name).ok(),
-            Self::Guest => None,
-        }
     }
 }
 

@@ -68,7 +68,7 @@ impl Security {
             tasks.spawn(certificates.keep_current(role.hangups()?).boxed());
         }
         if let Some(keys) = self.token_keys.clone() {
-            tasks.spawn(keys.keep_current(role.hangups()?, role).boxed());
+            tasks.spawn(keys.keep_current(role.hangups()?).boxed());
         }
         Ok(tasks)
     }

@@ -419,7 +419,7 @@ fn jwks_source(text: &str) -> Option<String> {
     url.authority()
         .filter(|server| !server.as_str().contains('@'))?;
     matches!(
-        (url.scheme_str()?, is_loopback(&url)),
+        (url.scheme_str()?, url.host().is_some_and(is_loopback)),
         ("https", _) | ("http", true)
     )
     .then(|| text.to_owned())

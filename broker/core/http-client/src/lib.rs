@@ -1,136 +1,169 @@
 //! The HTTP/1.1 client with which a broker reaches token issuers, object stores and schema registries. It follows no
-//! redirect, and uses a proxy only if the caller passes one.
+//! redirect, and honours `HTTP_PROXY`, `HTTPS_PROXY`, `ALL_PROXY` and `NO_PROXY`.
 #![forbid(unsafe_code)]
 
-mod connection;
+mod error;
 mod limits;
-mod proxy;
 
-pub use connection::{Error, Response};
-pub use proxy::{Proxy, is_loopback};
+pub use error::Error;
+pub use reqwest::Url;
 
-use crate::connection::{Connection, Server};
-use crate::limits::{IDLE_CONNECTIONS_MAX, IDLE_TIMEOUT};
-use bytes::Bytes;
+use crate::limits::{IDLE_CONNECTIONS_MAX, IDLE_TIMEOUT, UPLOAD_PART_BYTES};
+use bytes::{Buf, BufMut, Bytes};
 use futures_util::future::BoxFuture;
-use http_body_util::BodyExt;
-use hyper::body::Body;
-use hyper::header::{HOST, HeaderMap, HeaderValue, RETRY_AFTER};
-use hyper::http::{request, response};
-use hyper::{Request, Uri};
-use parking_lot::Mutex;
-use raftline_security::{rustls::ClientConfig, tls};
-use std::io;
+use futures_util::stream;
+use http_body_util::{BodyExt, StreamBody};
+use hyper::Request;
+use hyper::body::{Body, Frame};
+use hyper::header::{CONTENT_LENGTH, HeaderMap, RETRY_AFTER};
+use hyper::http::response::Parts;
+use raftline_security::resolver::Resolver;
+use raftline_security::rustls::ClientConfig;
+use reqwest::dns::{Addrs, Name, Resolve, Resolving};
+use std::convert::Infallible;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{Instant, timeout};
+use tokio::sync::Notify;
+use tokio::time::timeout;
 
 /// An HTTP/1.1 client, with a pool of idle connections.
 #[derive(Debug)]
 pub struct Client {
-    tls: Option<Arc<ClientConfig>>,
-    proxy: Option<Proxy>,
-    connect_timeout: Duration,
-    idle: Mutex<Vec<(Instant, Connection)>>,
+    /// Uses the proxy that the environment names, if any.
+    remote: reqwest::Client,
+    /// For the addresses that mean another machine to a proxy.
+    local: reqwest::Client,
 }
 
-/// Whether a request may use an idle connection.
-#[derive(Clone, Copy)]
-pub enum Reuse {
-    /// The request must be safe to repeat: it is sent again on a new connection if the idle one breaks.
-    Allowed,
-    Forbidden,
+/// A response with an unread body.
+pub struct Response {
+    pub head: Parts,
+    /// The server's `HOST:PORT`.
+    pub address: String,
+    body: reqwest::Body,
+    silence_max: Duration,
 }
 
 impl Client {
-    /// Creates a client. Without `tls`, it accepts only `http://` URLs. `connect_timeout` covers DNS, TCP and TLS.
+    /// Creates a client. `connect_timeout` covers DNS, TCP and TLS.
     #[must_use]
-    pub fn new(
-        tls: Option<Arc<ClientConfig>>,
-        proxy: Option<Proxy>,
-        connect_timeout: Duration,
-    ) -> Self {
+    pub fn new(tls: &ClientConfig, connect_timeout: Duration) -> Self {
+        let build = |builder: reqwest::ClientBuilder| {
+            builder
+                .tls_backend_preconfigured(tls.clone())
+                .dns_resolver(BoundedResolver)
+                .redirect(reqwest::redirect::Policy::none())
+                .connect_timeout(connect_timeout)
+                .pool_idle_timeout(IDLE_TIMEOUT)
+                .pool_max_idle_per_host(IDLE_CONNECTIONS_MAX)
+                .build()
+                .expect("reqwest uses the same version of rustls")
+        };
+
         Self {
-            tls,
-            proxy,
-            connect_timeout,
-            idle: Mutex::default(),
+            remote: build(reqwest::Client::builder()),
+            local: build(reqwest::Client::builder().no_proxy()),
         }
     }
 
-    /// Sends a request with an absolute URL, and waits for the head of the response. The request, and later the reading
-    /// of the body, time out once no byte has been transferred for `silence_max`.
-    pub async fn send<B>(
+    /// Sends a request with an absolute URL and a body in memory, and waits for the head of the response. The request,
+    /// and later the reading of the body, time out once no byte has been transferred for `silence_max`.
+    pub async fn send(
         &self,
-        request: Request<B>,
-        reuse: Reuse,
+        request: Request<impl Body<Data = Bytes>>,
         silence_max: Duration,
-    ) -> Result<Response, Error>
-    where
-        B: Body<Data = Bytes> + Clone + Send + Sync + 'static,
-        B::Error: std::error::Error + Send + Sync + 'static,
-    {
-        let (mut head, body) = request.into_parts();
-        let url = head.uri.clone();
-        let server = take_server(&mut head).ok_or(Error::Url)?;
-        let request =
-            || Request::from_parts(head.clone(), body.clone().map_err(io::Error::other).boxed());
+    ) -> Result<Response, Error> {
+        let (head, body) = request.into_parts();
+        let mut body = body
+            .collect()
+            .await
+            .ok()
+            .expect("the body is in memory")
+            .aggregate();
 
-        if matches!(reuse, Reuse::Allowed)
-            && let Some(connection) = self.take_idle(&server)
-        {
-            match connection.send(request(), silence_max).await {
-                // Servers close idle connections.
-                Err(Error::Network { .. }) => {}
-                outcome => return outcome,
-            }
+        let mut parts = Vec::new();
+        while body.has_remaining() {
+            parts.push(body.copy_to_bytes(body.chunk().len().min(UPLOAD_PART_BYTES)));
         }
 
-        let connection = self.connect(url, server).await?;
-        connection.send(request(), silence_max).await
+        self.send_parts(Request::from_parts(head, parts), silence_max)
+            .await
     }
 
-    /// Keeps the connection of a fully read response for later requests, and returns the response's head.
-    pub fn release(&self, response: Response) -> response::Parts {
-        let mut idle = self.idle.lock();
-        if idle.len() < IDLE_CONNECTIONS_MAX {
-            idle.push((Instant::now(), response.connection));
-        }
-
-        response.head
-    }
-
-    fn take_idle(&self, server: &Server) -> Option<Connection> {
-        let mut idle = self.idle.lock();
-        idle.retain(|(since, connection)| {
-            since.elapsed() < IDLE_TIMEOUT && !connection.sender.is_closed()
-        });
-
-        let newest = idle
-            .iter()
-            .rposition(|(_, connection)| connection.server == *server)?;
-        Some(idle.remove(newest).1)
-    }
-
-    fn connect(&self, url: Uri, server: Server) -> BoxFuture<'_, Result<Connection, Error>> {
+    fn send_parts(
+        &self,
+        mut request: Request<Vec<Bytes>>,
+        silence_max: Duration,
+    ) -> BoxFuture<'_, Result<Response, Error>> {
         Box::pin(async move {
-            let tls = match server.is_plain {
-                true => None,
-                false => Some(self.tls.clone().ok_or(Error::Url)?),
-            };
-            let dialing: BoxFuture<'_, _> = match (&self.proxy, tls) {
-                (Some(proxy), Some(tls)) if proxy.serves(&url) => {
-                    Box::pin(proxy.connect(&server.address, tls, self.connect_timeout / 2))
-                }
-                (_, tls) => tls::connect(&server.address, tls),
-            };
-            let stream = timeout(self.connect_timeout, dialing)
-                .await
-                .map_err(|_| server.timeout("connecting"))?
-                .map_err(|cause| server.unreachable(cause))?;
+            let length: usize = request.body().iter().map(Bytes::len).sum();
+            if length > 0 {
+                request.headers_mut().insert(CONTENT_LENGTH, length.into());
+            }
 
-            Connection::start(server, stream).await
+            let progress = Arc::new(Notify::new());
+            let request = request.map(|parts| upload(parts, Arc::clone(&progress)));
+            let request = reqwest::Request::try_from(request).map_err(|_| Error::Url)?;
+
+            let url = request.url();
+            let host = url.host_str().ok_or(Error::Url)?;
+            let port = url.port_or_known_default().ok_or(Error::Url)?;
+            let address = format!("{host}:{port}");
+            let client = if is_loopback(host) || is_link_local(host) {
+                &self.local
+            } else {
+                &self.remote
+            };
+
+            let response = tokio::select! {
+                response = client.execute(request) => response.map_err(|error| Error::of(&address, error))?,
+                () = silence(&progress, silence_max) => return Err(Error::Timeout { address }),
+            };
+
+            let (head, body) = hyper::Response::from(response).into_parts();
+            Ok(Response {
+                head,
+                address,
+                body,
+                silence_max,
+            })
         })
+    }
+}
+
+impl Response {
+    /// Reads the whole body. Fails with [`Error::Oversized`] beyond `bytes_max`.
+    pub async fn read(&mut self, bytes_max: usize) -> Result<Bytes, Error> {
+        let mut body = Vec::new().limit(bytes_max);
+        self.read_into(&mut body).await?;
+
+        Ok(body.into_inner().into())
+    }
+
+    /// Appends the whole body to `buffer`. Fails with [`Error::Oversized`] if the buffer is too small.
+    pub async fn read_into(&mut self, buffer: &mut impl BufMut) -> Result<(), Error> {
+        let bytes_max = buffer.remaining_mut();
+        let mut bytes = 0;
+
+        loop {
+            let frame = match timeout(self.silence_max, self.body.frame()).await {
+                Ok(Some(frame)) => frame.map_err(|error| Error::of(&self.address, error))?,
+                Ok(None) => return Ok(()),
+                Err(_) => {
+                    return Err(Error::Timeout {
+                        address: self.address.clone(),
+                    });
+                }
+            };
+
+            let data = frame.into_data().unwrap_or_default();
+            bytes += data.len();
+            if bytes > bytes_max {
+                return Err(Error::Oversized { bytes, bytes_max });
+            }
+            buffer.put_slice(&data);
+        }
     }
 }
 
@@ -141,25 +174,56 @@ pub fn retry_after(headers: &HeaderMap) -> Option<Duration> {
     text.trim().parse().ok().map(Duration::from_secs)
 }
 
-/// Moves the server from a request's URL into its `Host` header, in the form that S3's signature covers.
-fn take_server(head: &mut request::Parts) -> Option<Server> {
-    let is_plain = head.uri.scheme_str() == Some("http");
-    let default_port = if is_plain { 80 } else { 443 };
-    let port = head.uri.port_u16().unwrap_or(default_port);
-    let host = head.uri.host()?.to_ascii_lowercase();
-    let address = format!("{host}:{port}");
+/// Returns true if a URL's host is `localhost` or a loopback address. Resolves no name.
+#[must_use]
+pub fn is_loopback(host: &str) -> bool {
+    host == "localhost" || ip_of(host).is_some_and(|ip| ip.is_loopback())
+}
 
-    let authority = if port == default_port {
-        &host
-    } else {
-        &address
-    };
-    let header = HeaderValue::from_str(authority).ok()?;
-    head.headers.entry(HOST).or_insert(header);
-    // The text form turns an empty path into `/`.
-    head.uri = head.uri.path_and_query()?.to_string().parse().ok()?;
+/// Returns true for the addresses at which a cloud gives a machine its credentials.
+fn is_link_local(host: &str) -> bool {
+    match ip_of(host) {
+        Some(IpAddr::V4(ip)) => ip.is_link_local(),
+        Some(IpAddr::V6(ip)) => ip.is_unicast_link_local(),
+        // Google Cloud's library uses this name for a link-local address.
+        None => host == "metadata.google.internal",
+    }
+}
 
-    Some(Server { address, is_plain })
+fn ip_of(host: &str) -> Option<IpAddr> {
+    host.trim_matches(['[', ']']).parse().ok()
+}
+
+/// Returns a body that notifies `progress` whenever the connection takes one of its parts.
+fn upload(parts: Vec<Bytes>, progress: Arc<Notify>) -> reqwest::Body {
+    if parts.is_empty() {
+        return reqwest::Body::default();
+    }
+
+    let frames = parts.into_iter().map(move |part| {
+        progress.notify_one();
+        Ok::<_, Infallible>(Frame::data(part))
+    });
+    reqwest::Body::wrap(StreamBody::new(stream::iter(frames)))
+}
+
+/// Returns once there has been no progress for `duration`.
+async fn silence(progress: &Notify, duration: Duration) {
+    while timeout(duration, progress.notified()).await.is_ok() {}
+}
+
+/// The process's [`Resolver`]. reqwest's own would lose a blocking thread to each look-up that hangs.
+struct BoundedResolver;
+
+impl Resolve for BoundedResolver {
+    fn resolve(&self, name: Name) -> Resolving {
+        Box::pin(async move {
+            // reqwest replaces port 0 with the URL's.
+            let address = format!("{}:0", name.as_str());
+            let targets = Resolver::system().resolve(&address).await?;
+            Ok(Box::new(targets.into_iter()) as Addrs)
+        })
+    }
 }
 
 #[cfg(test)]

@@ -1,13 +1,18 @@
 //! Requests to a scripted server on loopback.
 
-use crate::{Client, Error, Response, Reuse};
+use crate::{Client, Error, Response, is_link_local, is_loopback};
 use hyper::Request;
+use raftline_security::tls;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 const WHOLE: &str = "HTTP/1.1 200 OK\r\ncontent-length: 4\r\n\r\nbody";
+
+fn client() -> Client {
+    Client::new(&tls::client_config(None, None).unwrap(), PATIENCE)
+}
 
 async fn get(
     client: &Client,
@@ -16,7 +21,7 @@ async fn get(
 ) -> Result<Response, Error> {
     let url = format!("http://{}", server.local_addr().unwrap());
     let request = Request::get(url).body(String::new()).unwrap();
-    client.send(request, Reuse::Allowed, silence_max).await
+    client.send(request, silence_max).await
 }
 
 async fn read_request(stream: &mut TcpStream) {
@@ -34,32 +39,51 @@ async fn accept_and_answer(server: &TcpListener, response: &str) -> TcpStream {
     stream
 }
 
+#[test]
+fn loopback_and_link_local_hosts_are_recognised() {
+    for (host, is_local) in [
+        ("localhost", true),
+        ("127.0.0.2", true),
+        ("[::1]", true),
+        ("169.254.0.1", true),
+        ("[fe80::1]", true),
+        ("10.0.0.1", false),
+        ("localhost.test", false),
+    ] {
+        assert_eq!(is_loopback(host) || is_link_local(host), is_local, "{host}");
+    }
+}
+
 #[tokio::test]
-async fn a_request_is_repeated_if_its_idle_connection_breaks() {
+async fn a_slow_upload_outlasts_the_timeout() {
+    const SILENCE_MAX: Duration = Duration::from_secs(3);
+    const MIB_COUNT: usize = 128;
+
     let server = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let client = Client::new(None, None, PATIENCE);
+    let url = format!("http://{}", server.local_addr().unwrap());
+    let request = Request::get(url).body("x".repeat(MIB_COUNT << 20)).unwrap();
 
     let serving = async {
-        let mut stream = accept_and_answer(&server, WHOLE).await;
+        let mut stream = server.accept().await.unwrap().0;
         read_request(&mut stream).await;
-        drop(stream);
-        accept_and_answer(&server, WHOLE).await
-    };
-    let asking = async {
-        for _ in 0..2 {
-            let mut response = get(&client, &server, PATIENCE).await.unwrap();
-            assert_eq!(response.read(4).await.unwrap(), "body");
-            client.release(response);
+
+        let mut pace = tokio::time::interval(SILENCE_MAX / 100);
+        for _ in 0..MIB_COUNT {
+            pace.tick().await;
+            stream.read_exact(&mut vec![0; 1 << 20]).await.unwrap();
         }
+        stream.write_all(WHOLE.as_bytes()).await.unwrap();
     };
 
-    tokio::join!(serving, asking);
+    let client = client();
+    let (response, ()) = tokio::join!(client.send(request, SILENCE_MAX), serving);
+    assert_eq!(response.unwrap().read(4).await.unwrap(), "body");
 }
 
 #[tokio::test]
 async fn a_stalled_response_times_out_and_its_socket_is_closed() {
     let server = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let client = Client::new(None, None, PATIENCE);
+    let client = client();
 
     for response in ["", WHOLE.trim_end_matches("dy")] {
         let asking = async {

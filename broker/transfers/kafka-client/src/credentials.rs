@@ -8,7 +8,7 @@ mod jaas;
 mod login;
 mod oauth;
 mod properties;
-mod tls;
+pub(crate) mod tls;
 
 pub(crate) use login::{Account, Login};
 

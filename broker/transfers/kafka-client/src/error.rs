@@ -109,10 +109,15 @@ impl From<HttpError> for ClientError {
     fn from(error: HttpError) -> Self {
         match error {
             HttpError::Url => Self::Config(error.to_string()),
-            HttpError::Network { address, cause } | HttpError::Tls { address, cause } => {
-                Self::from_io(&address, &cause)
-            }
-            HttpError::Timeout { address, .. } => Self::Timeout {
+            HttpError::Network { address, cause } => Self::Unreachable {
+                address: excerpt(&address),
+                cause: excerpt(&cause),
+            },
+            HttpError::Tls { address, cause } => Self::Tls {
+                address: excerpt(&address),
+                cause: excerpt(&cause),
+            },
+            HttpError::Timeout { address } => Self::Timeout {
                 address: excerpt(&address),
             },
             HttpError::Oversized { bytes, bytes_max } => Self::Oversized { bytes, bytes_max },

@@ -1,17 +1,21 @@
 //! The tokens of Amazon MSK's IAM login: URLs with AWS's Signature Version 4, which MSK accepts through OAUTHBEARER.
 //!
-//! Signing contacts no server. The bucket's library cannot do it, because it presigns only S3's URLs.
+//! Signing contacts no server.
 
 use crate::error::ClientError;
 use crate::url::percent_encode;
 use crate::wire::{CLIENT_ID, Result};
+use aws_credential_types::Credentials;
+use aws_sigv4::http_request::{
+    SignableBody, SignableRequest, SignatureLocation, SigningSettings, sign,
+};
+use aws_sigv4::sign::v4::SigningParams;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use jiff::Timestamp;
 use raftline_common::untrusted::excerpt;
 use raftline_security::Secret;
-use raftline_security::aws_lc_rs::hmac;
-use raftline_security::digest::sha256;
+use std::time::Duration;
 
 /// An AWS access key.
 #[derive(Clone)]
@@ -34,41 +38,43 @@ impl AwsKey {
             )));
         };
 
-        let url = self.signed_url(region, now);
+        let url = self.signed_url(region, now).ok_or_else(|| {
+            ClientError::Config(format!("`{}` is not an AWS region", excerpt(region)))
+        })?;
         Ok(Secret::new(URL_SAFE_NO_PAD.encode(url)))
     }
 
-    fn signed_url(&self, region: &str, now: Timestamp) -> String {
-        let time = format!("{now:.0}").replace(['-', ':'], "");
-        let date = time.split('T').next().unwrap_or_default();
-        let scope = format!("{date}/{region}/kafka-cluster/aws4_request");
-        let host = format!("kafka.{region}.amazonaws.com");
+    fn signed_url(&self, region: &str, now: Timestamp) -> Option<String> {
+        let session_token = self
+            .session_token
+            .as_ref()
+            .map(|token| token.expose().to_owned());
+        let identity =
+            Credentials::new(&self.id, self.secret.expose(), session_token, None, "link").into();
 
-        // The signature covers the parameters in alphabetical order.
-        let credential = percent_encode(&format!("{}/{scope}", self.id));
-        let mut query = format!(
-            "Action=kafka-cluster%3AConnect&X-Amz-Algorithm={ALGORITHM}&X-Amz-Credential={credential}\
-             &X-Amz-Date={time}&X-Amz-Expires={LIFETIME_SECONDS}"
-        );
-        if let Some(token) = &self.session_token {
-            query.push_str("&X-Amz-Security-Token=");
-            query.push_str(&percent_encode(token.expose()));
+        let mut settings = SigningSettings::default();
+        settings.signature_location = SignatureLocation::QueryParams;
+        settings.expires_in = Some(LIFETIME);
+        let parameters = SigningParams::builder()
+            .identity(&identity)
+            .region(region)
+            .name("kafka-cluster")
+            .time(now.try_into().ok()?)
+            .settings(settings)
+            .build()
+            .ok()?;
+
+        let mut url =
+            format!("https://kafka.{region}.amazonaws.com/?Action=kafka-cluster%3AConnect");
+        let request =
+            SignableRequest::new("GET", &url, std::iter::empty(), SignableBody::empty()).ok()?;
+        let signed = sign(request, &parameters.into()).ok()?;
+        for (name, value) in signed.output().params() {
+            url.push_str(&format!("&{name}={}", percent_encode(value)));
         }
-        query.push_str("&X-Amz-SignedHeaders=host");
-
-        let body_digest = const_hex::encode(sha256([""]));
-        let request = format!("GET\n/\n{query}\nhost:{host}\n\nhost\n{body_digest}");
-        let request_digest = const_hex::encode(sha256([request]));
-        let summary = format!("{ALGORITHM}\n{time}\n{scope}\n{request_digest}");
-
-        let mut key = format!("AWS4{}", self.secret.expose()).into_bytes();
-        for part in scope.split('/') {
-            key = sign(&key, part);
-        }
-        let signature = const_hex::encode(sign(&key, &summary));
 
         // AWS's own signers also add their name after signing.
-        format!("https://{host}/?{query}&X-Amz-Signature={signature}&User-Agent={CLIENT_ID}")
+        Some(format!("{url}&User-Agent={CLIENT_ID}"))
     }
 }
 
@@ -85,12 +91,5 @@ fn region_of(address: &str) -> Option<&str> {
     }
 }
 
-fn sign(key: &[u8], text: &str) -> Vec<u8> {
-    let key = hmac::Key::new(hmac::HMAC_SHA256, key);
-    hmac::sign(&key, text.as_bytes()).as_ref().to_vec()
-}
-
-const ALGORITHM: &str = "AWS4-HMAC-SHA256";
-
 /// The lifetime that AWS recommends.
-const LIFETIME_SECONDS: u32 = 900;
+const LIFETIME: Duration = Duration::from_mins(15);

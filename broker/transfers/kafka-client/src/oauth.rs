@@ -14,11 +14,10 @@ use base64::engine::general_purpose::STANDARD;
 use cache::{Token, TokenCache};
 use hyper::{Request, StatusCode, Uri, header};
 use raftline_common::untrusted::excerpt;
-use raftline_http_client::{Client, Error as HttpError, Reuse};
+use raftline_http_client::{Client, Error as HttpError};
 use raftline_security::Secret;
 use raftline_security::rustls::ClientConfig;
 use serde_json::Value;
-use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
@@ -40,7 +39,7 @@ impl TokenClient {
     /// Creates a client without connecting. `client_login` is `ID:SECRET`.
     pub(crate) fn new(
         url: Uri,
-        tls: Option<Arc<ClientConfig>>,
+        tls: &ClientConfig,
         client_login: Secret,
         scope: Option<&str>,
     ) -> Self {
@@ -58,7 +57,7 @@ impl TokenClient {
             server,
             client_login,
             form,
-            http: Client::new(tls, None, TOKEN_TIMEOUT),
+            http: Client::new(tls, TOKEN_TIMEOUT),
             cache: Mutex::default(),
         }
     }
@@ -87,7 +86,7 @@ impl TokenClient {
         let request = self.request()?;
         let mut response = self
             .http
-            .send(request, Reuse::Forbidden, TOKEN_TIMEOUT)
+            .send(request, TOKEN_TIMEOUT)
             .await
             .map_err(|error| self.transport_error(&error))?;
 
@@ -129,9 +128,14 @@ impl TokenClient {
 
     fn transport_error(&self, error: &HttpError) -> ClientError {
         match error {
-            HttpError::Network { cause, .. } | HttpError::Tls { cause, .. } => {
-                ClientError::from_io(&self.server, cause)
-            }
+            HttpError::Network { cause, .. } => ClientError::Unreachable {
+                address: self.server.clone(),
+                cause: excerpt(cause),
+            },
+            HttpError::Tls { cause, .. } => ClientError::Tls {
+                address: self.server.clone(),
+                cause: excerpt(cause),
+            },
             HttpError::Timeout { .. } => ClientError::Timeout {
                 address: self.server.clone(),
             },

@@ -5,7 +5,7 @@ mod pacer;
 pub(crate) use pacer::Pacer;
 
 use crate::connection::within;
-use crate::credentials::Credentials;
+use crate::credentials::{Credentials, tls};
 use crate::error::ClientError;
 use crate::limits::{
     CALL_BYTES_MAX, CONNECT_TIMEOUT, REGISTRY_ATTEMPTS_MAX, REGISTRY_BYTES_MAX, REQUEST_TIMEOUT,
@@ -15,7 +15,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use hyper::{Request, StatusCode, Uri, header};
 use raftline_common::untrusted::excerpt;
-use raftline_http_client::{Client, Reuse};
+use raftline_http_client::Client;
 use raftline_security::Secret;
 use serde_json::Value;
 use std::sync::Arc;
@@ -39,8 +39,8 @@ impl RegistryClient {
         let url: Uri = url.trim().parse().map_err(|_| invalid())?;
         let authority = url.authority().ok_or_else(invalid)?;
         let tls = match url.scheme_str() {
-            Some("http") => None,
-            Some("https") => Some(credentials.registry_tls()?),
+            Some("http") => tls::system_config(),
+            Some("https") => credentials.registry_tls()?,
             _ => return Err(invalid()),
         };
         if authority.as_str() != authority.host() && authority.port_u16().is_none() {
@@ -50,7 +50,7 @@ impl RegistryClient {
         Ok(Self {
             base_url: url.to_string().trim_end_matches('/').to_owned(),
             login: credentials.registry_login.clone(),
-            http: Client::new(tls, None, CONNECT_TIMEOUT),
+            http: Client::new(&tls, CONNECT_TIMEOUT),
             pacer: Arc::default(),
         })
     }
@@ -58,8 +58,10 @@ impl RegistryClient {
     /// Returns the JSON at `path`, which is relative to the registry's URL and may have a query. Repeats a request that
     /// the registry refuses as busy, after the pause that it asks for.
     pub async fn get(&self, path: &str) -> Result<Value> {
-        for _ in 1..REGISTRY_ATTEMPTS_MAX {
+        for attempt in 1..REGISTRY_ATTEMPTS_MAX {
             match self.attempt(path).await {
+                // Servers close idle connections.
+                Err(ClientError::Unreachable { .. }) if attempt == 1 => {}
                 Err(ClientError::Http { status, .. }) if is_busy(status) => {}
                 outcome => return outcome,
             }
@@ -77,10 +79,7 @@ impl RegistryClient {
 
     async fn exchange(&self, path: &str) -> Result<Value> {
         let request = self.request(path)?;
-        let mut response = self
-            .http
-            .send(request, Reuse::Allowed, REQUEST_TIMEOUT)
-            .await?;
+        let mut response = self.http.send(request, REQUEST_TIMEOUT).await?;
         let status = response.head.status;
         if is_busy(status.as_u16()) {
             let pause =
@@ -93,7 +92,6 @@ impl RegistryClient {
         }
 
         let body = response.read(REGISTRY_BYTES_MAX).await?;
-        self.http.release(response);
 
         let json = parse(&body);
         if status == StatusCode::OK {

@@ -1,29 +1,22 @@
-//! Downloads a JWKS over HTTP/1.1, following redirects and using the proxy that the environment names.
+//! Downloads a JWKS, following redirects.
 
 use crate::limits::{JWKS_BYTES_MAX, JWKS_FETCH_TIMEOUT, JWKS_REDIRECTS_MAX};
 use anyhow::{Context, bail, ensure};
 use hyper::body::Bytes;
-use hyper::{Request, Uri, header};
-use raftline_http_client::{Client, Proxy, Reuse, is_loopback};
+use hyper::{Request, header};
+use raftline_http_client::{Client, Url, is_loopback};
 use raftline_security::rustls::ClientConfig;
-use std::sync::Arc;
 
 /// Downloads `url` and returns the response body. The caller must apply a timeout.
-pub(super) async fn download(
-    url: &str,
-    tls: Arc<ClientConfig>,
-    proxy: Option<Proxy>,
-) -> anyhow::Result<Bytes> {
-    let client = Client::new(Some(tls), proxy, JWKS_FETCH_TIMEOUT);
-    let mut url: Uri = url.parse()?;
+pub(super) async fn download(url: &str, tls: &ClientConfig) -> anyhow::Result<Bytes> {
+    let client = Client::new(tls, JWKS_FETCH_TIMEOUT);
+    let mut url: Url = url.parse()?;
 
     for _ in 0..=JWKS_REDIRECTS_MAX {
-        let request = Request::get(url.clone())
+        let request = Request::get(url.as_str())
             .header(header::USER_AGENT, "raftlined")
             .body(String::new())?;
-        let mut response = client
-            .send(request, Reuse::Forbidden, JWKS_FETCH_TIMEOUT)
-            .await?;
+        let mut response = client.send(request, JWKS_FETCH_TIMEOUT).await?;
 
         let status = response.head.status;
         if status.is_success() {
@@ -32,7 +25,7 @@ pub(super) async fn download(
 
         match response.head.headers.get(header::LOCATION) {
             Some(location) if status.is_redirection() => url = redirect(&url, location.to_str()?)?,
-            _ => bail!("{} responded with HTTP status {status}", response.address()),
+            _ => bail!("{} responded with HTTP status {status}", response.address),
         }
     }
 
@@ -41,33 +34,17 @@ pub(super) async fn download(
 
 /// Resolves the `Location` header of a redirect. The new URL must use HTTPS, unless both URLs are plain HTTP on
 /// loopback. Anyone who could alter the token keys in transit could log in as any user.
-fn redirect(from: &Uri, location: &str) -> anyhow::Result<Uri> {
-    let scheme = from.scheme_str().unwrap_or("https");
-    let server = from.authority().context("the URL has no host")?;
-    let directory = from
-        .path()
-        .rsplit_once('/')
-        .map_or("", |(directory, _)| directory);
-
-    let is_absolute = location
-        .split_once("://")
-        .is_some_and(|(before, _)| !before.contains(['/', '?']));
-    let target = match location {
-        _ if is_absolute => location.to_owned(),
-        _ if location.starts_with("//") => format!("{scheme}:{location}"),
-        _ if location.starts_with('/') => format!("{scheme}://{server}{location}"),
-        _ if location.starts_with('?') => format!("{scheme}://{server}{}{location}", from.path()),
-        _ => format!("{scheme}://{server}{directory}/{location}"),
-    };
-
-    let target: Uri = target
-        .parse()
-        .ok()
+fn redirect(from: &Url, location: &str) -> anyhow::Result<Url> {
+    let server = from.authority();
+    let target = from
+        .join(location)
         .with_context(|| format!("{server} redirects to an invalid URL"))?;
-    let stays_local =
-        scheme == "http" && target.scheme_str() == Some("http") && is_loopback(&target);
+
+    let stays_local = from.scheme() == "http"
+        && target.scheme() == "http"
+        && target.host_str().is_some_and(is_loopback);
     ensure!(
-        target.scheme_str() == Some("https") || stays_local,
+        target.scheme() == "https" || stays_local,
         "{server} redirects to a URL without https://"
     );
 
@@ -82,6 +59,7 @@ mod tests {
     use raftline_security::rustls::{ServerConfig, sign::SingleCertAndKey};
     use raftline_security::tls::{self, Duplex};
     use raftline_security::{dev::Authority, files, tokio_rustls::TlsAcceptor};
+    use std::sync::Arc;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpListener;
 
@@ -134,16 +112,24 @@ mod tests {
             }
         };
 
-        let tls = tls::client_config(None, None).unwrap().into();
-        let error = tokio::join!(download(&url, tls, None), server)
-            .0
-            .unwrap_err();
+        let tls = tls::client_config(None, None).unwrap();
+        let error = tokio::join!(download(&url, &tls), server).0.unwrap_err();
         assert!(error.to_string().contains("redirects more than"), "{error}");
     }
 
     /// One mock server acts as the proxy and, inside each tunnel, as the token issuer.
     #[tokio::test]
     async fn keys_are_fetched_through_a_proxy_and_a_redirect() {
+        // The proxy variables apply to a whole process, so the download runs in a child.
+        if let Some(authorities) = std::env::var_os("JWKS_TEST_CA") {
+            let tls = tls::client_config(Some(authorities.as_ref()), None).unwrap();
+            assert_eq!(
+                download("https://idp.invalid/old", &tls).await.unwrap(),
+                "keys"
+            );
+            return;
+        }
+
         let directory = tempfile::tempdir().unwrap();
         let path = |name| directory.path().join(name);
         let authority = Authority::create(directory.path(), Clock::start().now().wall, 1).unwrap();
@@ -160,8 +146,6 @@ mod tests {
         let issuer = TlsAcceptor::from(Arc::new(issuer));
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let proxy_url = format!("http://ann:p%40ss@{}/", listener.local_addr().unwrap());
-        let proxy =
-            Proxy::from_environment(|name| (name == "HTTPS_PROXY").then(|| proxy_url.clone()));
 
         let mock = async {
             let mut heads = String::new();
@@ -177,11 +161,15 @@ mod tests {
             heads
         };
 
-        let tls = tls::client_config(Some(&path("ca.pem")), None)
-            .unwrap()
-            .into();
-        let (body, heads) = tokio::join!(download("https://idp.invalid/old", tls, proxy), mock);
-        assert_eq!(body.unwrap(), "keys");
+        let mut child = std::process::Command::new(std::env::current_exe().unwrap())
+            .arg("keys_are_fetched_through_a_proxy_and_a_redirect")
+            .env_clear()
+            .env("JWKS_TEST_CA", path("ca.pem"))
+            .env("HTTPS_PROXY", proxy_url)
+            .spawn()
+            .unwrap();
+        let heads = mock.await;
+        assert!(child.wait().unwrap().success());
 
         for expected in [
             "CONNECT idp.invalid:443 ",

@@ -3,9 +3,8 @@
 
 use super::{LastReloadError, OAuthConfig, jwks_client};
 use crate::limits::{FILES_READ_EVERY, JWKS_FETCH_EVERY, JWKS_FETCH_PAUSE, JWKS_FETCH_TIMEOUT};
-use crate::process_role::{Hangups, ProcessRole};
+use crate::process_role::Hangups;
 use anyhow::Context;
-use raftline_http_client::Proxy;
 use raftline_security::files::{self, FileError};
 use raftline_security::tls;
 use raftline_security::tokens::KeySet;
@@ -61,9 +60,9 @@ impl TokenKeys {
         drop(timeout(JWKS_FETCH_PAUSE * 2, keys.changed()).await);
     }
 
-    pub(super) async fn keep_current(self: Arc<Self>, mut hangup: Hangups, role: ProcessRole) {
+    pub(super) async fn keep_current(self: Arc<Self>, mut hangup: Hangups) {
         loop {
-            let trouble = match self.find(role).await {
+            let trouble = match self.find().await {
                 Ok(keys) => {
                     let trouble = keys.is_empty().then(|| {
                         format!(
@@ -101,10 +100,10 @@ impl TokenKeys {
         }
     }
 
-    async fn find(&self, role: ProcessRole) -> anyhow::Result<KeySet> {
+    async fn find(&self) -> anyhow::Result<KeySet> {
         let config = self.config.clone();
         if is_url(&config) {
-            return timeout(JWKS_FETCH_TIMEOUT, Box::pin(fetch(config, role)))
+            return timeout(JWKS_FETCH_TIMEOUT, Box::pin(fetch(config)))
                 .await
                 .ok()
                 .with_context(|| {
@@ -139,12 +138,10 @@ async fn fetch(
         jwks_authorities,
         ..
     }: OAuthConfig,
-    role: ProcessRole,
 ) -> anyhow::Result<KeySet> {
     let tls =
         spawn_blocking(move || tls::client_config(jwks_authorities.as_deref(), None)).await??;
-    let proxy = Proxy::from_environment(|name| role.variable(name));
-    let json = jwks_client::download(&jwks, tls.into(), proxy).await?;
+    let json = jwks_client::download(&jwks, &tls).await?;
     Ok(KeySet::parse(&json)?)
 }
 

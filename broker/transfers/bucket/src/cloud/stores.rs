@@ -139,7 +139,10 @@ fn with_upload_headers(
 /// Returns whether bytes cannot change on their way to an endpoint. Otherwise S3 must verify their hash, because the
 /// local copy is deleted after the upload.
 fn protects_uploads(endpoint: &str) -> bool {
-    endpoint.starts_with("https://") || endpoint.parse::<Uri>().is_ok_and(|url| is_loopback(&url))
+    endpoint.starts_with("https://")
+        || endpoint
+            .parse::<Uri>()
+            .is_ok_and(|url| url.host().is_some_and(is_loopback))
 }
 
 fn azure(location: &CloudLocation, keys: &Keys) -> Result<MicrosoftAzureBuilder, String> {

@@ -17,7 +17,7 @@ use object_store::ClientOptions;
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
 };
-use raftline_http_client::{Client, Error, Response, Reuse};
+use raftline_http_client::{Client, Error, Response};
 use raftline_security::files::FileError;
 use raftline_security::tls;
 use std::ops::Range;
@@ -35,9 +35,9 @@ pub(super) struct Transport {
 
 impl Transport {
     pub(super) fn new(ca_file: Option<&Path>) -> Result<Self, FileError> {
-        let tls = Arc::new(tls::client_config(ca_file, None)?);
+        let tls = tls::client_config(ca_file, None)?;
         Ok(Self {
-            client: Arc::new(Client::new(Some(tls), None, CONNECT_TIMEOUT)),
+            client: Arc::new(Client::new(&tls, CONNECT_TIMEOUT)),
             throttle: Arc::new(Throttle::new()),
         })
     }
@@ -51,12 +51,7 @@ impl Transport {
             .with_jitter()
             .without_max_times();
 
-        let mut next_reuse = Reuse::Allowed;
-        let attempt = || {
-            let reuse = std::mem::replace(&mut next_reuse, Reuse::Forbidden);
-            self.throttled_attempt(request.clone(), reuse)
-        };
-
+        let attempt = || self.throttled_attempt(request.clone());
         let began = Instant::now();
         let mut has_retried = false;
         let pause_after = move |failure: &Failure, pause: Option<Duration>| {
@@ -75,13 +70,9 @@ impl Transport {
         attempt.retry(backoff).adjust(pause_after).await
     }
 
-    async fn throttled_attempt(
-        &self,
-        request: HttpRequest,
-        reuse: Reuse,
-    ) -> Result<HttpResponse, Failure> {
+    async fn throttled_attempt(&self, request: HttpRequest) -> Result<HttpResponse, Failure> {
         let _slot = self.throttle.admit().await;
-        let outcome = self.attempt(request, reuse).await;
+        let outcome = self.attempt(request).await;
 
         if matches!(outcome, Err(Failure::Throttled(..))) {
             self.throttle.engage();
@@ -89,7 +80,7 @@ impl Transport {
         outcome
     }
 
-    async fn attempt(&self, request: HttpRequest, reuse: Reuse) -> Result<HttpResponse, Failure> {
+    async fn attempt(&self, request: HttpRequest) -> Result<HttpResponse, Failure> {
         let silence_max = usual_time(request.body().content_length() as u64);
         let range = requested_range(&request);
         let is_batch = request
@@ -97,14 +88,14 @@ impl Transport {
             .query()
             .is_some_and(|query| query.split('&').any(|pair| pair == "comp=batch"));
 
-        let mut response = self.client.send(request, reuse, silence_max).await?;
+        let mut response = self.client.send(request, silence_max).await?;
         if !response.head.status.is_success() {
             let body = match response.read(ERROR_BYTES_MAX).await {
                 Err(error @ Error::Timeout { .. }) => return Err(error.into()),
                 body => body.unwrap_or_default(),
             };
             return Err(Failure::of_response(
-                response.address(),
+                &response.address,
                 &response.head,
                 &body,
             ));
@@ -118,8 +109,7 @@ impl Transport {
             return Err(Failure::Unexpected);
         }
 
-        let head = self.client.release(response);
-        Ok(HttpResponse::from_parts(head, body.into()))
+        Ok(HttpResponse::from_parts(response.head, body.into()))
     }
 }
 
@@ -178,7 +168,7 @@ async fn read_range(response: &mut Response, range: Range<usize>) -> Result<Byte
     response.read_into(&mut unfilled).await?;
 
     if !unfilled.is_empty() {
-        let cause = format!("{}: the download ended early", response.address());
+        let cause = format!("{}: the download ended early", response.address);
         return Err(Failure::Network(cause));
     }
     Ok(buffer.freeze())

@@ -26,12 +26,17 @@ pub(super) fn login(
     let url = settings.get(URL).ok_or(NO_URL)?;
     let url = parse_url(url).ok_or(INVALID_URL)?;
     let tls = match url.scheme_str() {
-        Some("https") => Some(tls_config(&settings, directory)?),
-        Some("http") if is_loopback(&url) => None,
+        Some("https") => tls_config(&settings, directory)?,
+        Some("http") if url.host().is_some_and(is_loopback) => tls::system_config(),
         _ => return Err(INVALID_URL.to_owned()),
     };
 
-    let tokens = TokenClient::new(url, tls, client_login(&settings)?, settings.get_any(SCOPE)?);
+    let tokens = TokenClient::new(
+        url,
+        &tls,
+        client_login(&settings)?,
+        settings.get_any(SCOPE)?,
+    );
     Ok(Login::OAuth {
         tokens: Arc::new(tokens),
         extensions: extensions(&settings)?,

@@ -84,7 +84,7 @@ pub(super) fn config(
 }
 
 /// Returns a configuration that trusts the operating system's CAs.
-pub(super) fn system_config() -> Arc<ClientConfig> {
+pub(crate) fn system_config() -> Arc<ClientConfig> {
     build(Arc::<TrustStore>::clone(&SYSTEM), None)
 }
 

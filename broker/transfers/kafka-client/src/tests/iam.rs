@@ -54,11 +54,14 @@ fn every_spelling_of_a_key_gives_the_signature_of_the_reference_signer() {
 #[test]
 fn the_signature_covers_a_session_token() {
     let file = format!("{FILE}aws_session_token=hunter/session+token==\naws_region=us-east-2");
-    let expected = "&X-Amz-Security-Token=hunter%2Fsession%2Btoken%3D%3D&X-Amz-SignedHeaders=host\
-        &X-Amz-Signature=6a8c4b4bbff24408b093b132418f672b25036a95e97302bce72145a2cd501381&";
-
     let url = signed_url(&file, "127.0.0.1:1").unwrap();
-    assert!(url.contains(expected), "{url}");
+
+    for parameter in [
+        "&X-Amz-Security-Token=hunter%2Fsession%2Btoken%3D%3D&",
+        "&X-Amz-Signature=6a8c4b4bbff24408b093b132418f672b25036a95e97302bce72145a2cd501381&",
+    ] {
+        assert!(url.contains(parameter), "{url}");
+    }
 }
 
 #[test]

@@ -88,6 +88,26 @@ async fn a_refused_request_is_repeated_after_the_pause_that_the_registry_asks_fo
     assert!(arrivals[1] - arrivals[0] >= Duration::from_secs(2));
 }
 
+#[tokio::test]
+async fn a_request_is_repeated_if_its_idle_connection_breaks() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    let client = RegistryClient::new(&url, &Credentials::default()).unwrap();
+    let task = tokio::spawn(async move { [client.get("/a").await, client.get("/b").await] });
+
+    // The first connection is closed instead of its second response.
+    let response = "HTTP/1.1 200 OK\r\ncontent-length: 3\r\n\r\n[1]";
+    for responses in [&[response, ""][..], &[response]] {
+        let mut stream = BufReader::new(listener.accept().await.unwrap().0);
+        for response in responses {
+            while stream.read_line(&mut String::new()).await.unwrap() > 2 {}
+            stream.write_all(response.as_bytes()).await.unwrap();
+        }
+    }
+
+    assert_eq!(task.await.unwrap(), [Ok(json!([1])), Ok(json!([1]))]);
+}
+
 #[test]
 fn an_invalid_url_is_rejected_without_being_quoted() {
     for url in [
