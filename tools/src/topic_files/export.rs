@@ -1,7 +1,5 @@
 //! `raftline export`: prints a cluster's topics, group configs, ACLs, quotas and schemas as a file for `raftline apply`.
 
-mod writer;
-
 use super::cluster_state::TopicState;
 use super::desired::{normal_value, referenced_subject};
 use super::files::Format;
@@ -22,9 +20,9 @@ use raftline_shard::topic_configs::ConfigKey;
 use raftline_shard::topic_configs::defaults::synonym_of;
 use raftline_shard::topic_configs::machines::machine_of;
 use raftline_shard::topic_configs::tables::is_table;
+use serde::{Serialize, Serializer};
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
-use writer::Entry;
 
 /// The options of `raftline export`.
 #[derive(Debug, Args)]
@@ -47,6 +45,18 @@ enum Section {
     Schemas,
 }
 
+/// The keys and values of one topic, ACL, quota or schema, in the order in which to print them.
+type Entry = Vec<(&'static str, Value)>;
+
+/// A mapping that is printed in the order of its keys.
+struct Mapping<V>(Vec<(&'static str, V)>);
+
+impl<V: Serialize> Serialize for Mapping<V> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_map(self.0.iter().map(|(key, value)| (key, value)))
+    }
+}
+
 /// Prints the file, or nothing if a request fails. `--timeout` applies to each request.
 ///
 /// # Errors
@@ -62,13 +72,14 @@ pub async fn run(common: &GlobalOptions, args: ExportArgs) -> anyhow::Result<()>
             continue;
         }
 
-        sections.push(match section {
+        let (name, entries) = match section {
             Section::Topics => ("topics", topics(&admin, &metadata).await?),
             Section::Groups => ("groups", groups(&admin).await?),
             Section::Acls => ("acls", acls(&admin).await?),
             Section::Quotas => ("quotas", quotas(&admin).await?),
             Section::Schemas => ("schemas", schemas(&admin).await?),
-        });
+        };
+        sections.push((name, Vec::from_iter(entries.into_iter().map(Mapping))));
     }
 
     note(
@@ -81,13 +92,15 @@ pub async fn run(common: &GlobalOptions, args: ExportArgs) -> anyhow::Result<()>
         OutputFormat::Json => Format::Json,
     });
 
+    let file = Mapping(sections);
     let text = match format {
-        Format::Yaml => writer::yaml(&sections),
-        Format::Toml => writer::toml(&sections),
-        Format::Json if common.output == OutputFormat::Json => {
-            format!("{}\n", writer::json(&sections))
+        Format::Yaml => {
+            let options = serde_saphyr::ser_options! { compact_list_indent: false, prefer_block_scalars: false };
+            serde_saphyr::to_string_with_options(&file, options)?
         }
-        Format::Json => format!("{:#}\n", writer::json(&sections)),
+        Format::Toml => toml::to_string(&file)?,
+        Format::Json if common.output == OutputFormat::Json => format!("{}\n", json!(file)),
+        Format::Json => format!("{:#}\n", json!(file)),
     };
     Ok(print(&text)?)
 }

@@ -43,10 +43,14 @@ impl Place {
 
     fn check_depth(&self, depth: usize) -> anyhow::Result<()> {
         if depth > DEPTH_MAX {
-            return Err(self.error(format!("values are nested more than {DEPTH_MAX} deep")));
+            return Err(self.too_deep());
         }
 
         Ok(())
+    }
+
+    fn too_deep(&self) -> anyhow::Error {
+        self.error(format!("values are nested more than {DEPTH_MAX} deep"))
     }
 }
 

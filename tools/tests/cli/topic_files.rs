@@ -240,39 +240,43 @@ fn flags_allow_the_deletion_of_records_and_acls() {
 
     expect![[r#"
         topics:
-          - name: "orders"
+          - name: orders
             partitions: 2
             config:
               retention.ms: "86400000"
               segment.ms: "3600000"
             inherited:
-              cleanup.policy: "delete"
+              cleanup.policy: delete
               max.decompressed.message.bytes: "2147483639"
               max.message.bytes: "1048588"
               message.timestamp.after.max.ms: "3600000"
               message.timestamp.before.max.ms: "9223372036854775807"
-              message.timestamp.type: "CreateTime"
+              message.timestamp.type: CreateTime
               retention.bytes: "-1"
-          - name: "unnamed"
+          - name: unnamed
             partitions: 1
             config:
               segment.ms: "3600000"
             inherited:
-              cleanup.policy: "delete"
+              cleanup.policy: delete
               max.decompressed.message.bytes: "2147483639"
               max.message.bytes: "1048588"
               message.timestamp.after.max.ms: "3600000"
               message.timestamp.before.max.ms: "9223372036854775807"
-              message.timestamp.type: "CreateTime"
+              message.timestamp.type: CreateTime
               retention.bytes: "-1"
               retention.ms: "604800000"
         acls:
-          - principal: "User:ann"
-            operations: ["read"]
-            resources: ["topic:orders"]
-          - principal: "User:bob"
-            operations: ["read"]
-            resources: ["topic:orders"]
+          - principal: User:ann
+            operations:
+              - read
+            resources:
+              - topic:orders
+          - principal: User:bob
+            operations:
+              - read
+            resources:
+              - topic:orders
     "#]]
     .assert_eq(&run(&broker, "export --only topics,acls"));
 }

@@ -61,6 +61,11 @@ fn names_keep_their_spelling() {
         topics(Yaml, yaml),
         ["010 0", "1.10 0", "1e3 0", "no 0", "null 0"]
     );
+    let long = "1".repeat(30);
+    for name in ["1e999", "0x10", &long] {
+        let yaml = format!("x-ü: &name {name}\ntopics: [{{name: *name}}]");
+        assert_eq!(topics(Yaml, &yaml), [format!("{name} 0")]);
+    }
     assert_eq!(topics(Toml, "topics = [{name = 1.10}]"), ["1.10 0"]);
     assert_eq!(topics(Json, r#"{"topics": [{"name": 1.10}]}"#), ["1.10 0"]);
 }
@@ -98,7 +103,7 @@ fn kafka_topics_of_strimzi_are_read() {
 fn a_wrong_topic_is_reported_with_its_line() {
     for (rest, cause) in [
         ("  partition: 1", "unknown key"),
-        ("  name: b", "also on line 2"),
+        ("  name: b", "duplicate mapping key `name`"),
         ("- name: a", "also at f:2"),
         ("- name: a b", "not a valid topic name"),
         ("- name: __consumer_offsets", "internal"),
@@ -107,7 +112,7 @@ fn a_wrong_topic_is_reported_with_its_line() {
         ("  partitions: 0", "above 0"),
         ("  partitions: 010", "octal"),
         ("  partitions: 1e3", "whole number"),
-        ("  partitions: !!int 1", "tags"),
+        ("  partitions: !env COUNT", "tag"),
         ("  config: {retention.ms: 010}", "octal"),
         ("  config: {retention.ms: 1.000}", "milliseconds"),
         ("  config: {retention.bytes: 1G}", "1GiB"),
@@ -118,7 +123,7 @@ fn a_wrong_topic_is_reported_with_its_line() {
             "  config: {retention.ms: 1, retention: {ms: 2}}",
             "also on line 3",
         ),
-        ("  config: &self {a: *self}", "contains it"),
+        ("  config: &self {a: *self}", "Recursive reference"),
     ] {
         assert_rejected(Yaml, &format!("topics:\n- name: a\n{rest}\n"), 3, cause);
     }

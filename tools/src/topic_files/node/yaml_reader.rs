@@ -1,149 +1,111 @@
-//! Reads YAML, with its anchors, aliases and merge keys.
+//! Reads YAML. The library resolves anchors, aliases and merge keys, and rejects duplicate keys.
 
-use super::{Content, Node, Place, insert_new};
-use crate::topic_files::limits::COPIED_BYTES_MAX;
+use super::{Content, Node, Place};
+use crate::topic_files::limits::{COPIED_BYTES_MAX, COPIED_VALUES_MAX, DEPTH_MAX, FILE_BYTES_MAX};
 use raftline_text::pasted_character_hint;
-use saphyr_parser::{Event, Parser, ScalarStyle, StrInput};
-use std::collections::{BTreeMap, HashMap};
+use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor};
+use serde_saphyr::budget::BudgetBreach;
+use serde_saphyr::{
+    Error as YamlError, Location, MessageFormatter as _, NonFiniteFloatPolicy, Spanned,
+    UserMessageFormatter,
+};
+use std::collections::BTreeMap;
+use std::fmt;
 use std::sync::Arc;
 
 /// Returns each document of a file.
 pub(in crate::topic_files) fn read(file: &Arc<str>, text: &str) -> anyhow::Result<Vec<Node>> {
-    let mut reader = Reader {
-        file,
-        text,
-        parser: Parser::new_from_str(text),
-        anchors: HashMap::new(),
-        copied_bytes: 0,
+    // The file's size bounds the counts that are lifted here. Aliases have limits of their own.
+    let options = serde_saphyr::options! {
+        with_snippet: false,
+        reject_unsupported_tags: true,
+        alias_limits: serde_saphyr::alias_limits! { max_total_replayed_events: COPIED_VALUES_MAX },
+        non_finite_float_policy: NonFiniteFloatPolicy::PassThrough,
+        budget: serde_saphyr::budget! {
+            max_depth: DEPTH_MAX,
+            max_recorded_anchor_events: COPIED_VALUES_MAX,
+            max_recorded_anchor_bytes: COPIED_BYTES_MAX,
+            max_total_scalar_bytes: FILE_BYTES_MAX + COPIED_BYTES_MAX,
+            max_documents: usize::MAX,
+            max_events: usize::MAX,
+            max_nodes: usize::MAX,
+            max_aliases: usize::MAX,
+            max_anchors: usize::MAX,
+            max_merge_keys: usize::MAX,
+            enforce_alias_anchor_ratio: false,
+        },
     };
 
-    let mut documents = Vec::new();
-    loop {
-        match reader.next_event()? {
-            (Event::StreamEnd, _) => return Ok(documents),
-            (Event::StreamStart | Event::DocumentStart(_) | Event::DocumentEnd, _) => {}
-            (event, place) => documents.push(reader.node(event, place, 0)?),
+    let documents = serde_saphyr::from_multiple_with_options(text, options)
+        .map_err(|error| explain(file, text, &error))?;
+
+    let nodes = documents
+        .into_iter()
+        .map(|document: Spanned<Yaml>| node(file, text, document.referenced, document));
+    Ok(nodes.collect())
+}
+
+/// A YAML value, with the location of each part.
+enum Yaml {
+    Null,
+    Text(String),
+    /// A number or a boolean. Only the file has its spelling.
+    Typed,
+    List(Vec<Spanned<Self>>),
+    Mapping(Vec<(Spanned<String>, Spanned<Self>)>),
+}
+
+fn node(file: &Arc<str>, text: &str, location: Location, value: Spanned<Yaml>) -> Node {
+    let content = match value.value {
+        Yaml::Null => Content::Null,
+        Yaml::Text(text) => Content::Text(text),
+        Yaml::Typed => Content::Text(spelling(text, value.defined).unwrap_or_default().to_owned()),
+        Yaml::List(items) => {
+            let items = items
+                .into_iter()
+                .map(|item| node(file, text, item.referenced, item));
+            Content::List(items.collect())
         }
+        Yaml::Mapping(pairs) => {
+            let mut entries = BTreeMap::new();
+            for (key, value) in pairs {
+                entries.insert(key.value, node(file, text, key.defined, value));
+            }
+            Content::Mapping(entries)
+        }
+    };
+
+    Node {
+        place: place_of(file, location),
+        content,
     }
 }
 
-struct Reader<'a> {
-    file: &'a Arc<str>,
-    text: &'a str,
-    parser: Parser<'a, StrInput<'a>>,
-    /// The anchored values, by the parser's anchor id.
-    anchors: HashMap<usize, Node>,
-    copied_bytes: usize,
+fn spelling(text: &str, location: Location) -> Option<&str> {
+    let start = usize::try_from(location.span().byte_offset()?).ok()?;
+    let length = usize::try_from(location.span().byte_len()?).ok()?;
+    text.get(start..start + length)
 }
 
-impl<'a> Reader<'a> {
-    fn next_event(&mut self) -> anyhow::Result<(Event<'a>, Place)> {
-        match self.parser.next_event() {
-            Some(Ok((event, span))) => Ok((event, self.place(span.start.line()))),
-            Some(Err(error)) => {
-                let line = error.marker().line();
-                let hint = hint(self.text, line);
-                let cause = format!("invalid YAML: {}{hint}", error.info());
-                Err(self.place(line).error(cause))
-            }
-            None => Ok((Event::StreamEnd, self.place(1))),
-        }
+fn place_of(file: &Arc<str>, location: Location) -> Place {
+    Place {
+        file: Arc::clone(file),
+        line: usize::try_from(location.line()).unwrap_or(0).max(1),
     }
+}
 
-    /// Reads the value that starts with `event`.
-    fn node(&mut self, event: Event<'a>, place: Place, depth: usize) -> anyhow::Result<Node> {
-        place.check_depth(depth)?;
+fn explain(file: &Arc<str>, text: &str, error: &YamlError) -> anyhow::Error {
+    let place = place_of(file, error.location().unwrap_or(Location::UNKNOWN));
 
-        let (content, anchor) = match event {
-            Event::Scalar(text, style, anchor, None) => (scalar(&text, style), anchor),
-            Event::SequenceStart(anchor, None) => (self.list(depth)?, anchor),
-            Event::MappingStart(anchor, None) => (self.mapping(depth)?, anchor),
-            Event::Alias(anchor) => (self.alias(anchor, &place)?, NO_ANCHOR),
-            _ => {
-                return Err(
-                    place.error("YAML tags such as !!str are not supported: remove the tag")
-                );
-            }
-        };
-
-        let node = Node { place, content };
-        if anchor != NO_ANCHOR {
-            self.count_copy(memory_bytes(&node), &node.place)?;
-            self.anchors.insert(anchor, node.clone());
-        }
-
-        Ok(node)
-    }
-
-    fn list(&mut self, depth: usize) -> anyhow::Result<Content> {
-        let mut items = Vec::new();
-        loop {
-            match self.next_event()? {
-                (Event::SequenceEnd, _) => return Ok(Content::List(items)),
-                (event, place) => items.push(self.node(event, place, depth + 1)?),
-            }
-        }
-    }
-
-    fn mapping(&mut self, depth: usize) -> anyhow::Result<Content> {
-        let mut entries = BTreeMap::new();
-        loop {
-            let key = match self.next_event()? {
-                (Event::MappingEnd, _) => break,
-                (event, place) => self.node(event, place, depth + 1)?,
-            };
-
-            let (event, _) = self.next_event()?;
-            let value = self.node(event, key.place.clone(), depth + 1)?;
-            insert_new(&mut entries, key.text()?.to_owned(), value)?;
-        }
-
-        // A mapping's own keys override merged ones, and an earlier merged mapping overrides a later one.
-        if let Some(merged) = entries.remove("<<") {
-            let sources = match &merged.content {
-                Content::List(sources) => sources.as_slice(),
-                Content::Null | Content::Text(_) | Content::Mapping(_) => {
-                    std::slice::from_ref(&merged)
-                }
-            };
-
-            for source in sources {
-                for (key, value) in source.mapping()? {
-                    entries.entry(key.clone()).or_insert_with(|| value.clone());
-                }
-            }
-        }
-
-        Ok(Content::Mapping(entries))
-    }
-
-    fn alias(&mut self, anchor: usize, place: &Place) -> anyhow::Result<Content> {
-        let Some(node) = self.anchors.get(&anchor) else {
-            return Err(place.error("an alias cannot refer to a value that contains it"));
-        };
-
-        let bytes = memory_bytes(node);
-        let content = node.content.clone();
-        self.count_copy(bytes, place)?;
-        Ok(content)
-    }
-
-    fn count_copy(&mut self, bytes: usize, place: &Place) -> anyhow::Result<()> {
-        self.copied_bytes += bytes;
-        if self.copied_bytes > COPIED_BYTES_MAX {
-            return Err(place.error(format!(
-                "the anchors and aliases expand to more than {} MiB: split the file",
-                COPIED_BYTES_MAX >> 20
-            )));
-        }
-
-        Ok(())
-    }
-
-    fn place(&self, line: usize) -> Place {
-        Place {
-            file: Arc::clone(self.file),
-            line,
+    match error.original_error() {
+        YamlError::Budget { breach: BudgetBreach::Depth { .. }, .. } => place.too_deep(),
+        YamlError::Budget { .. } | YamlError::AliasReplayLimitExceeded { .. } => place.error(format!(
+            "the anchors and aliases expand to more than {COPIED_VALUES_MAX} values or {} MiB: split the file",
+            COPIED_BYTES_MAX >> 20
+        )),
+        cause => {
+            let cause = UserMessageFormatter.format_message(cause);
+            place.error(format!("invalid YAML: {cause}{}", hint(text, place.line)))
         }
     }
 }
@@ -158,27 +120,66 @@ fn hint(text: &str, line: usize) -> String {
     pasted_character_hint(text)
 }
 
-fn scalar(text: &str, style: ScalarStyle) -> Content {
-    if style == ScalarStyle::Plain && matches!(text, "" | "~" | "null" | "Null" | "NULL") {
-        Content::Null
-    } else {
-        Content::Text(text.to_owned())
+impl<'a> Deserialize<'a> for Yaml {
+    fn deserialize<D: Deserializer<'a>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_any(Self::Null)
     }
 }
 
-fn memory_bytes(node: &Node) -> usize {
-    let content_bytes: usize = match &node.content {
-        Content::Null => 0,
-        Content::Text(text) => text.len(),
-        Content::List(items) => items.iter().map(memory_bytes).sum(),
-        Content::Mapping(entries) => entries
-            .iter()
-            .map(|(key, value)| key.len() + memory_bytes(value))
-            .sum(),
-    };
+impl<'a> Visitor<'a> for Yaml {
+    type Value = Self;
 
-    size_of::<Node>() + content_bytes
+    fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("a YAML value")
+    }
+
+    fn visit_unit<E: Error>(self) -> Result<Self, E> {
+        Ok(Self::Null)
+    }
+
+    fn visit_str<E: Error>(self, text: &str) -> Result<Self, E> {
+        Ok(Self::Text(text.to_owned()))
+    }
+
+    fn visit_bool<E: Error>(self, _: bool) -> Result<Self, E> {
+        Ok(Self::Typed)
+    }
+
+    fn visit_i64<E: Error>(self, _: i64) -> Result<Self, E> {
+        Ok(Self::Typed)
+    }
+
+    fn visit_u64<E: Error>(self, _: u64) -> Result<Self, E> {
+        Ok(Self::Typed)
+    }
+
+    fn visit_i128<E: Error>(self, _: i128) -> Result<Self, E> {
+        Ok(Self::Typed)
+    }
+
+    fn visit_u128<E: Error>(self, _: u128) -> Result<Self, E> {
+        Ok(Self::Typed)
+    }
+
+    fn visit_f64<E: Error>(self, _: f64) -> Result<Self, E> {
+        Ok(Self::Typed)
+    }
+
+    fn visit_seq<A: SeqAccess<'a>>(self, mut sequence: A) -> Result<Self, A::Error> {
+        let mut items = Vec::new();
+        while let Some(item) = sequence.next_element()? {
+            items.push(item);
+        }
+
+        Ok(Self::List(items))
+    }
+
+    fn visit_map<A: MapAccess<'a>>(self, mut mapping: A) -> Result<Self, A::Error> {
+        let mut pairs = Vec::new();
+        while let Some(pair) = mapping.next_entry()? {
+            pairs.push(pair);
+        }
+
+        Ok(Self::Mapping(pairs))
+    }
 }
-
-/// The parser's anchor id for a value without an anchor.
-const NO_ANCHOR: usize = 0;
