@@ -1,26 +1,29 @@
 //! A RESP2 connection to the Redis that an import copies.
 
 use super::source_login::SourceLogin;
-use crate::support::failure::{Code, OrCode as _, fail, failure};
+use crate::support::failure::{Code, OrCode as _, failure};
 use crate::support::output::printable;
-use anyhow::{Context as _, bail, ensure};
-use raftline_client::RedisReply;
-use raftline_proto::resp::request::encode_command;
-use raftline_security::tls::{self, Duplex};
+use anyhow::anyhow;
+use raftline_security::tls;
+use redis::aio::MultiplexedConnection;
+use redis::{AsyncConnectionConfig, Pipeline, RedisConnectionInfo, RedisError, RedisResult, Value};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::timeout;
 
 pub(super) const MALFORMED: &str =
     "it sent no valid Redis reply. Check the address and --source-tls";
-const LINE_BYTES_MAX: u64 = 64 << 10;
-const DEPTH_MAX: usize = 16;
 
 pub(super) struct Connection {
-    socket: BufReader<Box<dyn Duplex>>,
+    redis: MultiplexedConnection,
     patience: Duration,
+    /// Dropping this closes the socket.
+    _driver: JoinSet<()>,
 }
+
+/// The replies to a pipeline that has been started.
+pub(super) type Replies = JoinHandle<RedisResult<Vec<Value>>>;
 
 impl Connection {
     pub(super) async fn open(
@@ -32,9 +35,18 @@ impl Connection {
         let socket = timeout(patience, connecting).await.map_err(|_| silent())?;
         let socket = socket
             .map_err(|error| failure!(Code::Unreachable, "cannot connect to {address}: {error}"))?;
-        let mut connection = Self {
-            socket: BufReader::new(socket),
+
+        let settings = RedisConnectionInfo::default().set_skip_set_lib_name();
+        let config = AsyncConnectionConfig::new().set_response_timeout(None);
+        let (redis, traffic) = MultiplexedConnection::new_with_config(&settings, socket, config)
+            .await
+            .map_err(explain)?;
+        let mut driver = JoinSet::new();
+        driver.spawn(traffic);
+        let connection = Self {
+            redis,
             patience,
+            _driver: driver,
         };
 
         if let Some(password) = login.password()? {
@@ -50,96 +62,47 @@ impl Connection {
         Ok(connection)
     }
 
-    pub(super) async fn ask(&mut self, command: &[&str]) -> anyhow::Result<RedisReply> {
-        self.send(&encode_command(command)).await?;
-        self.receive().await
+    /// Returns the reply to one command, and fails if it is an error.
+    pub(super) async fn ask(&self, command: &[&str]) -> anyhow::Result<Value> {
+        let mut pipeline = redis::pipe();
+        pipeline.cmd(command[0]).arg(&command[1..]);
+
+        let mut replies = self.receive(self.send(pipeline)).await?;
+        replies.pop().ok_or_else(|| anyhow!(MALFORMED))
     }
 
-    pub(super) async fn send(&mut self, commands: &[u8]) -> anyhow::Result<()> {
-        let socket = &mut self.socket;
-        let sending = async {
-            socket.write_all(commands).await?;
-            socket.flush().await
-        };
-        Ok(timeout(self.patience, sending)
+    /// Starts a pipeline without waiting, so that several share one round trip.
+    pub(super) fn send(&self, pipeline: Pipeline) -> Replies {
+        let mut redis = self.redis.clone();
+        tokio::spawn(async move { pipeline.query_async(&mut redis).await })
+    }
+
+    /// Waits for the replies to a pipeline.
+    pub(super) async fn receive(&self, replies: Replies) -> anyhow::Result<Vec<Value>> {
+        let replies = timeout(self.patience, replies)
             .await
-            .map_err(|_| silent())??)
+            .map_err(|_| silent())?;
+        replies?.map_err(explain)
     }
+}
 
-    /// Returns the next reply, and fails if it is an error.
-    pub(super) async fn receive(&mut self) -> anyhow::Result<RedisReply> {
-        match timeout(self.patience, self.read_reply())
-            .await
-            .map_err(|_| silent())??
-        {
-            RedisReply::Error(text) => match text.split(' ').next() {
-                Some("NOAUTH") => fail!(
-                    Code::NotAuthenticated,
-                    "it requires a password. Use --source-password-file"
-                ),
-                Some("MOVED" | "ASK") => Err(resharded()),
-                _ => bail!("it answered: {}", printable(&text)),
-            },
-            reply => Ok(reply),
-        }
-    }
+fn explain(error: RedisError) -> anyhow::Error {
+    let answers = error.into_server_errors();
+    let Some((_, answer)) = answers.as_deref().and_then(<[_]>::first) else {
+        return anyhow!(MALFORMED);
+    };
 
-    async fn read_reply(&mut self) -> anyhow::Result<RedisReply> {
-        // The length and the items so far of each unfinished array, outermost first.
-        let mut arrays: Vec<(usize, Vec<RedisReply>)> = Vec::new();
-        loop {
-            let line = self.read_line().await?;
-            let mut reply = match line.split_at_checked(1).context(MALFORMED)? {
-                ("+", text) => RedisReply::Status(text.to_owned()),
-                ("-", text) => RedisReply::Error(text.to_owned()),
-                (":", text) => RedisReply::Integer(text.parse().context(MALFORMED)?),
-                ("$" | "*", "-1") => RedisReply::Null,
-                ("$", length) => self.read_string(length.parse().context(MALFORMED)?).await?,
-                ("*", "0") => RedisReply::Array(Vec::new()),
-                ("*", length) if arrays.len() < DEPTH_MAX => {
-                    arrays.push((length.parse().context(MALFORMED)?, Vec::new()));
-                    continue;
-                }
-                _ => bail!(MALFORMED),
-            };
-
-            loop {
-                let Some((length, mut items)) = arrays.pop() else {
-                    return Ok(reply);
-                };
-
-                items.push(reply);
-                if items.len() < length {
-                    arrays.push((length, items));
-                    break;
-                }
-                reply = RedisReply::Array(items);
-            }
-        }
-    }
-
-    async fn read_line(&mut self) -> anyhow::Result<String> {
-        let mut line = Vec::new();
-        (&mut self.socket)
-            .take(LINE_BYTES_MAX)
-            .read_until(b'\n', &mut line)
-            .await
-            .context(MALFORMED)?;
-
-        let text = line.strip_suffix(b"\r\n").context(MALFORMED)?;
-        Ok(String::from_utf8_lossy(text).into_owned())
-    }
-
-    async fn read_string(&mut self, length: u64) -> anyhow::Result<RedisReply> {
-        let mut bytes = Vec::new();
-        (&mut self.socket)
-            .take(length)
-            .read_to_end(&mut bytes)
-            .await?;
-
-        let rest = self.read_line().await?;
-        ensure!(rest.is_empty(), MALFORMED);
-        Ok(RedisReply::Bytes(bytes))
+    match answer.code() {
+        "NOAUTH" => failure!(
+            Code::NotAuthenticated,
+            "it requires a password. Use --source-password-file"
+        ),
+        "MOVED" | "ASK" => resharded(),
+        code => anyhow!(
+            "it answered: {} {}",
+            printable(code),
+            printable(answer.details().unwrap_or_default())
+        ),
     }
 }
 

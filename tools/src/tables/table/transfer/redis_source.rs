@@ -2,19 +2,18 @@
 
 use super::file::FrameWriter;
 use super::redis_commands::save_key;
-use super::redis_connection::{Connection, MALFORMED, resharded};
+use super::redis_connection::{Connection, MALFORMED, Replies, resharded};
 use super::redis_values::{self, array, integer, strings, text};
 use super::source_login::SourceLogin;
 use crate::support::failure::{Code, fail, require};
 use crate::support::output::printable;
 use crate::tables::table::selection::key_text;
 use anyhow::{Context as _, bail, ensure};
-use raftline_client::RedisReply;
 use raftline_collections::{CollectOrdered, Order};
-use raftline_proto::resp::request::encode_command;
 use raftline_proto::table_file::Contents;
 use raftline_tables::redis::dump::{KeyDump, Strings};
 use raftline_tables::redis::limits::DATABASES;
+use redis::Value;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::fs::File;
 use std::time::Duration;
@@ -33,15 +32,15 @@ pub(super) async fn save(
     let primaries: BTreeSet<&str> = owners.values().map(String::as_str).collect_set();
 
     for primary in primaries {
-        let mut connection = Connection::open(primary, login, patience).await?;
-        let info = read_info(&mut connection).await?;
+        let connection = Connection::open(primary, login, patience).await?;
+        let info = read_info(&connection).await?;
         let version = info
             .get("redis_version")
             .and_then(|version| version.split('.').next()?.parse::<u32>().ok());
 
         for database in databases(&info)? {
-            let mut scan = DatabaseScan {
-                connection: &mut connection,
+            let scan = DatabaseScan {
+                connection: &connection,
                 database,
                 has_expiry_times: version >= Some(7),
             };
@@ -56,14 +55,14 @@ pub(super) async fn save(
 
 /// The copy of one database of one server.
 struct DatabaseScan<'a> {
-    connection: &'a mut Connection,
+    connection: &'a Connection,
     database: u8,
     /// Whether the server has `PEXPIRETIME`. Otherwise `PTTL` is added to the server's time.
     has_expiry_times: bool,
 }
 
 impl DatabaseScan<'_> {
-    async fn save_all(&mut self, frames: &mut FrameWriter<'_>) -> anyhow::Result<()> {
+    async fn save_all(&self, frames: &mut FrameWriter<'_>) -> anyhow::Result<()> {
         self.connection
             .ask(&["SELECT", &self.database.to_string()])
             .await?;
@@ -95,23 +94,17 @@ impl DatabaseScan<'_> {
 
     /// Saves keys, and returns those that must be read again because their type has just changed.
     async fn save_keys(
-        &mut self,
+        &self,
         keys: Strings,
         frames: &mut FrameWriter<'_>,
     ) -> anyhow::Result<Strings> {
         let expiry_base = self.expiry_base().await?;
-        let kinds = self.request_values(&keys).await?;
+        let reads = self.request_values(&keys).await?;
         let mut changed = Vec::new();
 
-        for (name, expected) in keys.into_iter().zip(kinds) {
-            // MULTI and the three queued commands are acknowledged first.
-            for _ in 0..4 {
-                self.connection.receive().await?;
-            }
-            let results = self.connection.receive().await?;
-            let Some([RedisReply::Status(kind), RedisReply::Integer(expiry), value]) =
-                array(&results)
-            else {
+        for (name, (expected, replies)) in keys.into_iter().zip(reads) {
+            let results = self.connection.receive(replies).await?;
+            let [Value::SimpleString(kind), Value::Int(expiry), value] = &results[..] else {
                 bail!(MALFORMED)
             };
 
@@ -122,11 +115,11 @@ impl DatabaseScan<'_> {
                 changed.push(name);
                 continue;
             }
-            if let RedisReply::Error(cause) = value {
+            if let Value::ServerError(cause) = value {
                 bail!(
                     "cannot read key `{}`: {}",
                     key_text(&name),
-                    printable(cause)
+                    printable(&cause.to_string())
                 );
             }
 
@@ -143,22 +136,24 @@ impl DatabaseScan<'_> {
     }
 
     /// Returns the keys' types, and sends a transaction for each key that reads its type, expiry and value.
-    async fn request_values(&mut self, keys: &[Vec<u8>]) -> anyhow::Result<Vec<String>> {
-        let queries: Vec<u8> = keys
-            .iter()
-            .flat_map(|key| key_command("TYPE", key))
-            .collect();
-        self.connection.send(&queries).await?;
+    async fn request_values(&self, keys: &[Vec<u8>]) -> anyhow::Result<Vec<(String, Replies)>> {
+        let mut queries = redis::pipe();
+        for key in keys {
+            queries.cmd("TYPE").arg(key);
+        }
+        let kinds = self
+            .connection
+            .receive(self.connection.send(queries))
+            .await?;
 
         let expiry_command = if self.has_expiry_times {
             "PEXPIRETIME"
         } else {
             "PTTL"
         };
-        let mut kinds = Vec::new();
-        let mut commands = Vec::new();
-        for key in keys {
-            let kind = text(&self.connection.receive().await?).context(MALFORMED)?;
+        let mut reads = Vec::new();
+        for (key, kind) in keys.iter().zip(&kinds) {
+            let kind = text(kind).context(MALFORMED)?;
             let Some(read) = redis_values::read_command(&kind, key) else {
                 fail!(
                     Code::WrongType,
@@ -168,20 +163,23 @@ impl DatabaseScan<'_> {
                 );
             };
 
-            commands.extend(encode_command(&["MULTI"]));
-            commands.extend(key_command("TYPE", key));
-            commands.extend(key_command(expiry_command, key));
-            commands.extend(encode_command(&read));
-            commands.extend(encode_command(&["EXEC"]));
-            kinds.push(kind);
+            // The read fails if the key's type has changed, which the caller must see.
+            let mut transaction = redis::pipe();
+            transaction.atomic().ignore_errors();
+            transaction
+                .cmd("TYPE")
+                .arg(key)
+                .cmd(expiry_command)
+                .arg(key)
+                .add_command(read);
+            reads.push((kind, self.connection.send(transaction)));
         }
 
-        self.connection.send(&commands).await?;
-        Ok(kinds)
+        Ok(reads)
     }
 
     /// Returns the time from which the server counts expiries, in milliseconds since 1970.
-    async fn expiry_base(&mut self) -> anyhow::Result<i64> {
+    async fn expiry_base(&self) -> anyhow::Result<i64> {
         if self.has_expiry_times {
             return Ok(0);
         }
@@ -195,11 +193,7 @@ impl DatabaseScan<'_> {
     }
 }
 
-fn key_command(name: &str, key: &[u8]) -> Vec<u8> {
-    encode_command(&[name.as_bytes(), key])
-}
-
-async fn read_info(connection: &mut Connection) -> anyhow::Result<BTreeMap<String, String>> {
+async fn read_info(connection: &Connection) -> anyhow::Result<BTreeMap<String, String>> {
     let info = text(&connection.ask(&["INFO"]).await?).context(MALFORMED)?;
     ensure!(
         info.contains("# Keyspace"),
@@ -247,8 +241,8 @@ async fn slot_owners(
     login: &SourceLogin,
     patience: Duration,
 ) -> anyhow::Result<HashMap<i64, String>> {
-    let mut connection = Connection::open(address, login, patience).await?;
-    let info = read_info(&mut connection).await?;
+    let connection = Connection::open(address, login, patience).await?;
+    let info = read_info(&connection).await?;
     let mut owners = HashMap::new();
     if info.get("cluster_enabled").is_none_or(|flag| flag == "0") {
         owners.insert(0, address.to_owned());
@@ -265,7 +259,7 @@ async fn slot_owners(
     Ok(owners)
 }
 
-fn slot_owner(range: &RedisReply, asked: &str) -> Option<(i64, String)> {
+fn slot_owner(range: &Value, asked: &str) -> Option<(i64, String)> {
     let [first, _, primary] = array(range)?.first_chunk::<3>()?;
     let [host, port] = array(primary)?.first_chunk::<2>()?;
     let host = match text(host).unwrap_or_default() {

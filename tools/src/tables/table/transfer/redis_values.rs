@@ -1,13 +1,13 @@
 //! The command that reads each type of Redis value, and the parsing of its reply. `None` means a malformed reply.
 
-use raftline_client::RedisReply;
 use raftline_tables::redis::dump::{
     GroupDump, PendingDump, StreamDump, StreamId, Strings, ValueDump,
 };
+use redis::{Cmd, Value};
 use std::collections::BTreeMap;
 
 /// Returns the command that reads a whole value, or `None` if tables lack its type.
-pub(super) fn read_command<'a>(kind: &str, key: &'a [u8]) -> Option<Vec<&'a [u8]>> {
+pub(super) fn read_command(kind: &str, key: &[u8]) -> Option<Cmd> {
     let (name, options) = match kind {
         "string" | "none" => ("GET", ""),
         "hash" => ("HGETALL", ""),
@@ -18,13 +18,15 @@ pub(super) fn read_command<'a>(kind: &str, key: &'a [u8]) -> Option<Vec<&'a [u8]
         _ => return None,
     };
 
-    let mut command: Vec<&[u8]> = name.split(' ').map(str::as_bytes).collect();
-    command.push(key);
-    command.extend(options.split_whitespace().map(str::as_bytes));
+    let mut command = Cmd::new();
+    command
+        .arg(Vec::from_iter(name.split(' ')))
+        .arg(key)
+        .arg(Vec::from_iter(options.split_whitespace()));
     Some(command)
 }
 
-pub(super) fn value(kind: &str, reply: &RedisReply) -> Option<ValueDump> {
+pub(super) fn value(kind: &str, reply: &Value) -> Option<ValueDump> {
     match kind {
         "string" => bytes(reply).map(ValueDump::String),
         "hash" => strings(reply).map(ValueDump::Hash),
@@ -41,37 +43,33 @@ pub(super) fn value(kind: &str, reply: &RedisReply) -> Option<ValueDump> {
     }
 }
 
-pub(super) fn array(reply: &RedisReply) -> Option<&[RedisReply]> {
-    let RedisReply::Array(items) = reply else {
+pub(super) fn array(reply: &Value) -> Option<&[Value]> {
+    let Value::Array(items) = reply else {
         return None;
     };
     Some(items)
 }
 
-pub(super) fn integer(reply: &RedisReply) -> Option<i64> {
-    match reply {
-        RedisReply::Integer(number) => Some(*number),
-        _ => text(reply)?.parse().ok(),
-    }
+pub(super) fn integer(reply: &Value) -> Option<i64> {
+    redis::from_redis_value_ref(reply).ok()
 }
 
-pub(super) fn text(reply: &RedisReply) -> Option<String> {
-    Some(String::from_utf8_lossy(&bytes(reply)?).into_owned())
+pub(super) fn text(reply: &Value) -> Option<String> {
+    redis::from_redis_value_ref(reply).ok()
 }
 
-pub(super) fn strings(reply: &RedisReply) -> Option<Strings> {
+pub(super) fn strings(reply: &Value) -> Option<Strings> {
     array(reply)?.iter().map(bytes).collect()
 }
 
-fn bytes(reply: &RedisReply) -> Option<Vec<u8>> {
-    match reply {
-        RedisReply::Bytes(bytes) => Some(bytes.clone()),
-        RedisReply::Status(text) => Some(text.clone().into_bytes()),
-        _ => None,
-    }
+fn bytes(reply: &Value) -> Option<Vec<u8>> {
+    let Value::BulkString(bytes) = reply else {
+        return None;
+    };
+    Some(bytes.clone())
 }
 
-fn stream(info: &RedisReply) -> Option<StreamDump> {
+fn stream(info: &Value) -> Option<StreamDump> {
     let mut entries = BTreeMap::new();
     for entry in array(field(info, "entries")?)? {
         let [id, fields] = array(entry)?.first_chunk::<2>()?;
@@ -91,7 +89,7 @@ fn stream(info: &RedisReply) -> Option<StreamDump> {
     })
 }
 
-fn group(info: &RedisReply) -> Option<GroupDump> {
+fn group(info: &Value) -> Option<GroupDump> {
     Some(GroupDump {
         name: bytes(field(info, "name")?)?,
         last_delivered: stream_id(field(info, "last-delivered-id")?)?,
@@ -103,7 +101,7 @@ fn group(info: &RedisReply) -> Option<GroupDump> {
     })
 }
 
-fn pending(reply: &RedisReply) -> Option<PendingDump> {
+fn pending(reply: &Value) -> Option<PendingDump> {
     let [id, consumer, at, count] = array(reply)?.first_chunk::<4>()?;
     Some(PendingDump {
         id: stream_id(id)?,
@@ -113,17 +111,17 @@ fn pending(reply: &RedisReply) -> Option<PendingDump> {
     })
 }
 
-fn stream_id(reply: &RedisReply) -> Option<StreamId> {
+fn stream_id(reply: &Value) -> Option<StreamId> {
     let id = text(reply)?;
     let (millis, sequence) = id.split_once('-')?;
     Some((millis.parse().ok()?, sequence.parse().ok()?))
 }
 
-fn list<T>(map: &RedisReply, name: &str, parse: fn(&RedisReply) -> Option<T>) -> Option<Vec<T>> {
+fn list<T>(map: &Value, name: &str, parse: fn(&Value) -> Option<T>) -> Option<Vec<T>> {
     array(field(map, name)?)?.iter().map(parse).collect()
 }
 
-fn field<'a>(map: &'a RedisReply, name: &str) -> Option<&'a RedisReply> {
+fn field<'a>(map: &'a Value, name: &str) -> Option<&'a Value> {
     let pair = array(map)?
         .chunks(2)
         .find(|pair| text(&pair[0]).as_deref() == Some(name))?;

@@ -1,6 +1,7 @@
 //! The address of the Redis or etcd that an import copies, from `HOST:PORT` or a URL.
 
-use anyhow::ensure;
+use anyhow::{Context as _, ensure};
+use url::Url;
 
 /// A parsed `--from-redis` or `--from-etcd`.
 #[derive(Clone, Debug)]
@@ -23,36 +24,39 @@ impl SourceAddress {
 
     /// Accepts URLs with `scheme`, and with its TLS form, which ends in `s`.
     fn parse(text: &str, scheme: &str, default_port: u16) -> anyhow::Result<Self> {
+        let usage = || {
+            format!(
+                "expected one HOST:PORT, or one URL such as {scheme}://localhost:{default_port}"
+            )
+        };
         let (given_scheme, rest) = text.split_once("://").unwrap_or(("", text));
         let has_tls = given_scheme.strip_suffix('s') == Some(scheme);
         ensure!(
             given_scheme.is_empty() || given_scheme == scheme || has_tls,
             "expected HOST:PORT, or a URL that begins with {scheme}:// or {scheme}s://"
         );
+
         ensure!(
             !rest.contains('@'),
             "the address must not hold a login. Use --source-username and --source-password-file"
         );
 
-        let mut address = rest.trim_end_matches('/').to_owned();
+        // With a scheme that it knows, the library would drop an explicit port 80 or 443.
+        let url = Url::parse(&format!("tcp://{rest}"))
+            .ok()
+            .with_context(usage)?;
         ensure!(
-            !address.contains(['/', '?']),
+            matches!(url.path(), "" | "/") && url.query().is_none(),
             "an import copies the whole server, so the URL must end after the port"
         );
 
-        let lacks_port = !address.contains(':') || address.ends_with(']');
-        if lacks_port && !given_scheme.is_empty() {
-            address += &format!(":{default_port}");
-        }
+        let host = url
+            .host_str()
+            .filter(|host| !host.contains(','))
+            .with_context(usage)?;
+        ensure!(url.port().is_some() || !given_scheme.is_empty(), usage());
 
-        let is_complete = address
-            .rsplit_once(':')
-            .is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok());
-        ensure!(
-            is_complete && !address.contains(','),
-            "expected one HOST:PORT, or one URL such as {scheme}://localhost:{default_port}"
-        );
-
+        let address = format!("{host}:{}", url.port().unwrap_or(default_port));
         Ok(Self { address, has_tls })
     }
 }
