@@ -91,7 +91,7 @@ impl<R: Read> TextLines<R> {
                 "the line ends in NUL, as in UTF-16 without a byte order mark: save the input as UTF-8",
             )),
             LineContent::Json => Ok(()),
-            LineContent::Record if is_utf16_text(line) => Err(invalid(
+            LineContent::Record if text::has_utf16_mark(line) => Err(invalid(
                 "the input has the byte order mark of UTF-16: save it as UTF-8, or add --binary to send its bytes unchanged",
             )),
             LineContent::Record => {
@@ -153,15 +153,6 @@ impl Read for JsonInput {
         self.source = Box::new(Cursor::new(decoded));
         self.source.read(buffer)
     }
-}
-
-/// Returns true for a byte order mark of UTF-16 before mostly ASCII text. The mark alone is not enough to reject the
-/// input, because a binary record may start with the same bytes.
-fn is_utf16_text(line: &[u8]) -> bool {
-    let is_text = |byte: &u8| *byte == 0 || !byte.is_ascii_control() || byte.is_ascii_whitespace();
-    let is_mostly_ascii =
-        line.len() >= 6 && line.iter().filter(|byte| **byte == 0).count() >= line.len() / 3;
-    text::has_utf16_mark(line) && is_mostly_ascii && line.iter().all(is_text)
 }
 
 fn invalid(message: &str) -> io::Error {
