@@ -1,22 +1,28 @@
-//! A cluster of broker processes for end-to-end tests, on free ports and in a temporary directory. The processes are
-//! always killed when the test ends, and their logs are kept if it fails.
+//! The fixture that starts real brokers, on free ports and in a temporary directory. A broker runs as a process, inside
+//! the test's process, or as a node of the library. Processes are always killed when the test ends, and their logs are
+//! kept if it fails.
 
 mod cli;
+mod in_process;
+mod library;
 mod readiness;
 mod signals;
 mod startup;
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Child;
 
 use raftline_broker::free_addresses::PortReservations;
+use raftline_embed::Node;
 use raftline_proto::ids::NodeId;
 use tempfile::TempDir;
 
 pub use cli::{Cli, isolated_command};
+pub use in_process::{Server, configured, raise_descriptor_limit};
 pub use raftline_wait::TEST_TIMEOUT;
 
-/// Local broker processes with node ids from 1.
+/// Local brokers with node ids from 1.
 pub struct Cluster {
     program: PathBuf,
     name: String,
@@ -24,7 +30,12 @@ pub struct Cluster {
     root: PathBuf,
     /// Arguments that every broker gets.
     extra: Vec<String>,
-    descriptors_max: Option<u32>,
+    /// The option and the value of `ulimit` under which the processes run.
+    limit: Option<(&'static str, usize)>,
+    /// The address through which one broker reaches another, if it is not the other's own.
+    routes: BTreeMap<(NodeId, NodeId), String>,
+    /// The running nodes of the library, by id.
+    library_nodes: BTreeMap<u32, Node>,
     ports: PortReservations,
     /// The temporary directory, removed after the brokers are killed. It is kept if the test fails.
     dir: Option<TempDir>,
@@ -49,7 +60,7 @@ impl Broker {
 }
 
 impl Cluster {
-    /// Starts `count` brokers. `program` is a binary with a `broker` subcommand: `raftline` or `raftline-tests`.
+    /// Starts `count` brokers. `program` is `raftline`, `raftlined` or `raftline-tests`.
     #[must_use]
     pub fn start(program: &str, name: &str, count: usize) -> Self {
         let mut cluster = Self::unstarted(program, name, count);
@@ -76,7 +87,9 @@ impl Cluster {
             brokers: Vec::new(),
             root: root.to_owned(),
             extra: extra.iter().map(|&argument| argument.to_owned()).collect(),
-            descriptors_max: None,
+            limit: None,
+            routes: BTreeMap::new(),
+            library_nodes: BTreeMap::new(),
             ports: PortReservations::default(),
             dir: None,
         };
@@ -116,8 +129,18 @@ impl Cluster {
     }
 
     /// Limits the open files of each broker from its next start.
-    pub fn limit_descriptors(&mut self, descriptors_max: u32) {
-        self.descriptors_max = Some(descriptors_max);
+    pub const fn limit_descriptors(&mut self, descriptors_max: usize) {
+        self.limit = Some(("-n", descriptors_max));
+    }
+
+    /// Limits the heap and stacks of each broker from its next start. An allocation beyond the limit aborts the broker.
+    pub const fn limit_memory(&mut self, mib_max: usize) {
+        self.limit = Some(("-d", mib_max << 10));
+    }
+
+    /// Makes `from` reach `to` at another address, such as a proxy's, from its next start.
+    pub fn route(&mut self, from: NodeId, to: NodeId, address: String) {
+        self.routes.insert((from, to), address);
     }
 
     /// Makes a broker log to `path` from its next start.
@@ -164,6 +187,25 @@ impl Cluster {
     /// Empties a broker's log.
     pub fn clear_log(&self, node: NodeId) {
         std::fs::write(&self.broker(node).log, "").expect("a log file");
+    }
+
+    /// Returns the arguments that make a broker a member of the cluster named `cluster`.
+    fn arguments(&self, node: NodeId, cluster: &str) -> Vec<String> {
+        let mut arguments = vec![
+            format!("--node-id={node}"),
+            format!("--cluster={cluster}"),
+            format!("--grpc={}", self.address(node)),
+            format!("--data-dir={}", self.data_dir(node).display()),
+        ];
+
+        for peer in self.nodes() {
+            let route = self.routes.get(&(node, peer));
+            let address = route.unwrap_or(&self.broker(peer).address);
+            arguments.push(format!("--peer={peer}={address}"));
+        }
+
+        arguments.extend_from_slice(&self.extra);
+        arguments
     }
 
     fn broker(&self, node: NodeId) -> &Broker {

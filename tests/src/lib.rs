@@ -1,6 +1,6 @@
-//! Support for tests with real broker processes.
+//! Support for tests with real brokers.
 //!
-//! [`cluster`] starts the processes, and [`inputs`] provides data for them. The other modules are checks that the
+//! [`cluster`] starts the brokers, and [`inputs`] provides data for them. The other modules are checks that the
 //! `raftline-tests` binary runs. The simulator is the crate `raftline-sim`.
 #![forbid(unsafe_code)]
 

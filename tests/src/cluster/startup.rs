@@ -65,18 +65,7 @@ impl Cluster {
     fn start_broker_as(&mut self, node: NodeId, cluster: &str, more: &[&str]) {
         let mut command = self.default_command();
         command
-            .args(["--node-id", &node.to_string()])
-            .args(["--cluster", cluster])
-            .args(["--grpc", &self.address(node)]);
-
-        for peer in self.nodes() {
-            command.args(["--peer", &format!("{peer}={}", self.address(peer))]);
-        }
-
-        command
-            .arg("--data-dir")
-            .arg(self.data_dir(node))
-            .args(&self.extra)
+            .args(self.arguments(node, cluster))
             .args(more)
             .env("RUST_BACKTRACE", "1")
             .stdout(self.open_log(node));
@@ -84,21 +73,26 @@ impl Cluster {
     }
 
     fn default_command(&self) -> Command {
-        let mut command = match self.descriptors_max {
+        let mut command = match self.limit {
             None => Command::new(&self.program),
-            Some(limit) => {
+            Some((option, value)) => {
                 let mut shell = Command::new("sh");
                 shell
-                    .args(["-c", &format!("ulimit -n {limit} && exec \"$@\""), "sh"])
+                    .args([
+                        "-c",
+                        &format!("ulimit {option} {value} && exec \"$@\""),
+                        "sh",
+                    ])
                     .arg(&self.program);
                 shell
             }
         };
 
-        command
-            .arg("broker")
-            .stdin(Stdio::null())
-            .stdout(Stdio::null());
+        if !self.program.ends_with("raftlined") {
+            command.arg("broker");
+        }
+
+        command.stdin(Stdio::null()).stdout(Stdio::null());
         command
     }
 

@@ -54,7 +54,7 @@ const LAYERS: [(&str, u8); 46] = [
     ("broker/api/redis", 12),
     ("broker/node", 13),
     ("broker/embed", 14),
-    ("tests", 14),
+    ("tests", 15),
     ("broker/range-store", 15),
     ("tools", 16),
     ("benches", 15),
@@ -245,10 +245,15 @@ fn lines_where(files: &[PathBuf], matches: impl Fn(&str) -> bool) -> Vec<String>
 
 /// Returns the names of the workspace crates that the crate in `folder` depends on, also in its tests.
 fn workspace_dependencies(folder: &str) -> Vec<String> {
-    let all = dependencies(
-        &manifest(folder),
-        &["dependencies", "build-dependencies", "dev-dependencies"],
-    );
+    let manifest = manifest(folder);
+    let mut all = dependencies(&manifest, &["dev-dependencies"]);
+    // The tests of every layer start their brokers with this crate's fixture.
+    all.remove("raftline-tests");
+    all.extend(dependencies(
+        &manifest,
+        &["dependencies", "build-dependencies"],
+    ));
+
     all.into_keys()
         .filter(|name| name.starts_with("raftline"))
         .collect()

@@ -1,16 +1,16 @@
 //! Three nodes that run [`Ledger`]. Its faults affect only the group [`GROUP`].
 
 use crate::ledger::{Faults, Ledger};
-use crate::nodes::Nodes;
 use raftline_embed::client::{Offset, PartitionIndex, StartAt, TopicPartition};
 use raftline_embed::{Consistency, Group, GroupOptions, Node, NodeBuilder};
+use raftline_tests::cluster::Cluster as Fixture;
 use raftline_wait::eventually_async;
 use std::sync::Arc;
 
 pub const GROUP: &str = "books";
 
 pub struct Cluster {
-    pub nodes: Nodes,
+    pub nodes: Fixture,
     faults: [Arc<Faults>; 3],
 }
 
@@ -21,11 +21,9 @@ impl Cluster {
 
     pub async fn start_with(adjust: impl Fn(u32, NodeBuilder) -> NodeBuilder) -> Self {
         let faults: [Arc<Faults>; 3] = <_>::default();
-        let mut nodes = Nodes::unstarted(faults.len());
+        let configure = |id, builder| adjust(id, with_ledger(builder, &faults[id as usize - 1]));
 
-        nodes
-            .start_all(|id, builder| adjust(id, with_ledger(builder, &faults[id as usize - 1])))
-            .await;
+        let nodes = Fixture::of_nodes(faults.len(), configure).await;
         Self { nodes, faults }
     }
 
@@ -90,17 +88,17 @@ impl Cluster {
     }
 
     pub async fn stop(&mut self, id: u32) {
-        self.nodes.stop(id).await;
+        self.nodes.stop_node(id).await;
     }
 
     pub async fn resume(&mut self, id: u32) {
         let node = self.builder(id).start().await.unwrap();
-        self.nodes.add(node);
+        self.nodes.add_node(node);
     }
 
     /// Stops all nodes before their directory is deleted.
     pub async fn finish(mut self) {
-        self.nodes.stop_all().await;
+        self.nodes.stop_nodes().await;
     }
 }
 

@@ -107,7 +107,7 @@ async fn a_failed_restore_or_a_missing_machine_stops_one_replica() {
 
     cluster.stop(2).await;
     let bare = cluster.nodes.builder(2).start().await.unwrap();
-    cluster.nodes.add(bare);
+    cluster.nodes.add_node(bare);
     cluster.wait_for_stopped_groups(2, &[GROUP]).await;
 
     // Both stopped replicas still vote, and forward requests.

@@ -7,7 +7,6 @@ mod commands;
 mod failures;
 mod guest;
 mod ledger;
-mod nodes;
 mod operations;
 mod persistence;
 mod released_data;

@@ -197,7 +197,7 @@ async fn a_node_can_replace_another_as_soon_as_it_has_started() {
         .start()
         .await
         .unwrap();
-    cluster.nodes.add(joined);
+    cluster.nodes.add_node(joined);
     group.set_replicas([1, 2, 4]).await.unwrap();
     assert_eq!(cluster.count(4).await, 1);
 
@@ -252,7 +252,7 @@ async fn a_node_that_restarts_long_before_the_others_does_not_open_a_deleted_gro
     let group = opening.await.unwrap();
     assert_eq!(group.propose("new".to_owned()).await, Ok(1));
 
-    cluster.nodes.add(node);
+    cluster.nodes.add_node(node);
     cluster.finish().await;
 }
 

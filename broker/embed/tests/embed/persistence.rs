@@ -1,9 +1,10 @@
 //! Machines that keep their directory across restarts.
 
-use crate::nodes::Nodes;
+use raftline_embed::client::NodeId;
 use raftline_embed::{
     Consistency, EntryInfo, Group, Node, NodeBuilder, PersistentMachine, Snapshot, StateMachine,
 };
+use raftline_tests::cluster::Cluster;
 use raftline_wait::eventually_async;
 use std::fs;
 use std::io::{self, Read};
@@ -199,10 +200,10 @@ async fn a_recreated_group_starts_empty_and_the_old_directory_is_deleted() {
 #[tokio::test]
 async fn a_replica_that_finds_damage_is_rebuilt_and_one_that_moves_is_deleted() {
     let switches: [Arc<AtomicBool>; 3] = <_>::default();
-    let mut nodes = Nodes::unstarted(switches.len());
-    nodes
-        .start_all(|id, builder| with_sum(builder, Arc::clone(&switches[id as usize - 1])))
-        .await;
+    let mut nodes = Cluster::of_nodes(switches.len(), |id, builder| {
+        with_sum(builder, Arc::clone(&switches[id as usize - 1]))
+    })
+    .await;
 
     let group = nodes.node(1).open_or_create::<Sum>("total").await.unwrap();
     group.propose(5).await.unwrap();
@@ -226,10 +227,10 @@ async fn a_replica_that_finds_damage_is_rebuilt_and_one_that_moves_is_deleted() 
 
     group.set_replicas([2, 3]).await.unwrap();
     eventually_async("the deletion", async || {
-        state_directories(&nodes.data_dir(1)).is_empty()
+        state_directories(nodes.data_dir(NodeId(1))).is_empty()
     })
     .await;
     assert_eq!(value(&group).await, 5);
 
-    nodes.stop_all().await;
+    nodes.stop_nodes().await;
 }

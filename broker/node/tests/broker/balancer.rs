@@ -12,8 +12,7 @@ use tonic::Code;
 use tonic::transport::{Channel, Endpoint};
 
 async fn connect(cluster: &Cluster, node: usize) -> BalancerClient<Channel> {
-    let endpoint =
-        Endpoint::from_shared(format!("http://{}", cluster.addresses[node - 1])).unwrap();
+    let endpoint = Endpoint::from_shared(format!("http://{}", cluster.address(node))).unwrap();
     BalancerClient::new(endpoint.connect().await.unwrap())
 }
 

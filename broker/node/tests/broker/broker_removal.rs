@@ -1,7 +1,7 @@
 //! Removing a broker from the cluster, and replacing a broker that lost its data directory.
 
 use crate::common::cluster::Cluster;
-use crate::common::{Client, ProduceStream, batch, create, leaders, startup_error, values};
+use crate::common::{Client, Fixture, ProduceStream, batch, create, leaders, values};
 use expect_test::expect;
 use raftline_broker::server::ServeError;
 use raftline_identity::IdentityError;
@@ -89,8 +89,8 @@ async fn broker_that_lost_its_data_directory_rejoins_with_an_empty_one() {
     cluster.stop_node(3).await;
 
     let lost = directory.path().join("lost");
-    std::fs::rename(&cluster.directories[2], &lost).unwrap();
-    let told = startup_error(cluster.config(3)).await.to_string();
+    std::fs::rename(cluster.data_dir(3), &lost).unwrap();
+    let told = Fixture::startup_error(cluster.config(3)).await.to_string();
     assert!(told.contains("cluster replace 3"), "{told}");
 
     // Retry until the broker is known to be down.
@@ -135,11 +135,11 @@ async fn broker_that_lost_its_data_directory_rejoins_with_an_empty_one() {
 
     // By now the cluster knows node 3 only by its new disk, so the old disk must be rejected.
     cluster.stop_node(3).await;
-    std::fs::rename(&cluster.directories[2], directory.path().join("new")).unwrap();
-    std::fs::rename(&lost, &cluster.directories[2]).unwrap();
+    std::fs::rename(cluster.data_dir(3), directory.path().join("new")).unwrap();
+    std::fs::rename(&lost, cluster.data_dir(3)).unwrap();
 
     for _ in 0..2 {
-        let error = startup_error(cluster.config(3)).await;
+        let error = Fixture::startup_error(cluster.config(3)).await;
         assert!(
             matches!(
                 error,
@@ -163,7 +163,7 @@ async fn removed_broker_exits_with_the_reason() {
 
     remove(&mut cluster.client(1), 2, false).await.unwrap();
     let removed = cluster.nodes[1].take().unwrap();
-    let error = removed.ended().await.unwrap_err();
+    let error = removed.server.ended().await.unwrap_err();
     assert!(
         matches!(&error, ServeError::Removed(why) if why.contains("broker 2")),
         "{error}"

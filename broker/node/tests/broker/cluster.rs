@@ -165,7 +165,7 @@ async fn restarted_broker_catches_up() {
     assert_eq!(producing.produce("t", 0, batch(0, &["after"])).await, 2);
 
     // The restarted broker receives the records that it missed.
-    let mut back = connect(&cluster.addresses[leader - 1]).await;
+    let mut back = connect(&cluster.address(leader)).await;
     let group = client
         .metadata(MetadataRequest::default())
         .await

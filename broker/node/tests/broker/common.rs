@@ -4,27 +4,26 @@ pub mod cluster;
 pub mod http;
 
 use bytes::Bytes;
-use raftline_broker::config::{self, Config, Invocation};
+use raftline_broker::config::Config;
 use raftline_broker::gate::{Gate, OpenGate};
-use raftline_broker::server::{self, ADDRESS_FILE, HTTP_ADDRESS_FILE, ServeError};
-use raftline_broker::shutdown::Stop;
+use raftline_broker::server::{HTTP_ADDRESS_FILE, ServeError};
 use raftline_proto::api::broker_client::BrokerClient;
 use raftline_proto::api::{
     self, CreateTopicRequest, MetadataRequest, ProduceReply, ProduceRequest,
 };
 use raftline_proto::batch::{Builder, Codec};
 use raftline_proto::time::Timestamp;
+use raftline_tests::cluster::Server;
 use raftline_wait::eventually_async;
-use rustix::process::{Resource, getrlimit, setrlimit};
 use std::collections::BTreeMap;
-use std::ffi::OsString;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
-use tokio::task::JoinHandle;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::{Channel, Endpoint};
+
+pub use raftline_tests::cluster::{Cluster as Fixture, configured, raise_descriptor_limit};
 
 /// A loopback address with an ephemeral port.
 pub const ANY: &str = "127.0.0.1:0";
@@ -34,25 +33,13 @@ pub const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub type Client = BrokerClient<Channel>;
 
-/// A broker that runs in this process.
+/// A broker that runs in this process, with its clients.
 pub struct RunningBroker {
     pub address: String,
     pub client: Client,
     /// A client of the HTTP listener, if the broker has one.
     pub http: Option<http::HttpClient>,
-    pub stop: Stop,
-    serving: JoinHandle<Result<(), ServeError>>,
-}
-
-/// Parses a command line into a configuration.
-pub fn configured(args: &[&str]) -> Config {
-    let args = std::iter::once("raftlined")
-        .chain(args.iter().copied())
-        .map(OsString::from);
-    match config::parse(args).unwrap() {
-        Invocation::Run(config) | Invocation::Check(config) => *config,
-        Invocation::Print { listing, .. } => panic!("printed {listing}"),
-    }
+    pub server: Server,
 }
 
 /// Returns the configuration of a single broker on ephemeral ports.
@@ -79,14 +66,6 @@ pub async fn start_single_broker(directory: &Path, more: &[&str]) -> RunningBrok
     RunningBroker::start(single_broker_config(directory, more)).await
 }
 
-/// Starts a broker that must be rejected, and returns its error.
-pub async fn startup_error(config: Config) -> ServeError {
-    tokio::time::timeout(TEST_TIMEOUT, server::serve(config, Stop::default()))
-        .await
-        .expect("the broker ends")
-        .unwrap_err()
-}
-
 impl RunningBroker {
     /// Starts a broker and waits until it listens.
     pub async fn start(config: Config) -> Self {
@@ -95,20 +74,10 @@ impl RunningBroker {
 
     /// Starts a broker like `start`, with an admission hook that sees every request.
     pub async fn start_with_gate(gate: Arc<dyn Gate>, config: Config) -> Self {
-        raise_descriptor_limit();
-
-        let address_file = config.data_dir.join(ADDRESS_FILE);
         let http_file = config.data_dir.join(HTTP_ADDRESS_FILE);
-        let stop = Stop::default();
-        let mut serving = tokio::spawn(server::serve_behind(gate, config, stop.clone(), |_| {}));
+        let server = Fixture::serve(config, gate).await;
 
-        let listening = eventually_async("the broker to listen", async move || {
-            std::fs::read_to_string(&address_file)
-        });
-        let address = tokio::select! {
-            address = listening => address.trim().to_owned(),
-            ended = &mut serving => panic!("the broker ended: {ended:?}"),
-        };
+        let address = server.address.clone();
         let client = connect(&address).await;
         let http = std::fs::read_to_string(http_file)
             .ok()
@@ -118,34 +87,15 @@ impl RunningBroker {
             address,
             client,
             http,
-            stop,
-            serving,
+            server,
         }
-    }
-
-    /// Waits until the broker exits by itself.
-    pub async fn ended(self) -> Result<(), ServeError> {
-        tokio::time::timeout(TEST_TIMEOUT, self.serving)
-            .await
-            .expect("the broker ends")
-            .unwrap()
     }
 
     /// Stops the broker gracefully.
     pub async fn stop(self) -> Result<(), ServeError> {
-        self.stop.graceful.cancel();
-        tokio::time::timeout(TEST_TIMEOUT, self.serving)
-            .await
-            .expect("the broker stops")
-            .unwrap()
+        self.server.stop.graceful.cancel();
+        self.server.ended().await
     }
-}
-
-/// Raises this process's limit on open files, as `raftlined` does. The brokers of all running tests share it.
-pub fn raise_descriptor_limit() {
-    let mut limit = getrlimit(Resource::Nofile);
-    limit.current = limit.maximum;
-    setrlimit(Resource::Nofile, limit).unwrap();
 }
 
 pub async fn connect(address: &str) -> Client {

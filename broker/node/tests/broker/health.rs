@@ -175,7 +175,7 @@ async fn stopping_broker_is_not_ready() {
     let config = single_broker_config(directory.path(), &[]);
     let broker = RunningBroker::start_with_gate(Arc::clone(&gate) as Arc<dyn Gate>, config).await;
 
-    gate.0.set(broker.stop.clone()).unwrap();
+    gate.0.set(broker.server.stop.clone()).unwrap();
     let told = broker.http.as_ref().unwrap().get("/health/ready").await;
     assert_eq!(told.status, 503, "{told:?}");
     expect!["the broker is stopping: other brokers are taking over the partitions that it leads"]

@@ -2,8 +2,8 @@
 
 use crate::common::cluster::Cluster;
 use crate::common::{
-    ANY, Client, ProduceStream, RunningBroker, batch, configured, create, leaders,
-    start_single_broker, startup_error, values,
+    ANY, Client, Fixture, ProduceStream, RunningBroker, batch, configured, create, leaders,
+    start_single_broker, values,
 };
 use expect_test::expect;
 use raftline_broker::config::Config;
@@ -79,7 +79,7 @@ async fn fourth_broker_joins_and_takes_over_partitions() {
     drop(producing);
 
     let [own, nobody] = <[String; 2]>::try_from(free_addresses(2).unwrap()).unwrap();
-    let by = [nobody.as_str(), &cluster.addresses[1]];
+    let by = [nobody.as_str(), &cluster.address(2)];
     let fourth = RunningBroker::start(joining(directory.path(), 4, &own, "test", &by)).await;
     move_to(&mut fourth.client.clone(), "t", &[4]).await;
 
@@ -298,7 +298,7 @@ async fn join_with_the_wrong_cluster_name_or_a_used_node_id_is_rejected() {
             cluster,
             &[&first.address],
         );
-        let refused = startup_error(config).await.to_string();
+        let refused = Fixture::startup_error(config).await.to_string();
         assert!(refused.contains(told), "{refused}");
     }
 

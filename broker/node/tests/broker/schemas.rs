@@ -874,7 +874,7 @@ async fn stopping_broker_finishes_requests_in_progress() {
     asking.read_exact(&mut said).await.unwrap();
     assert_eq!(&said, heard);
 
-    stopping.stop.graceful.cancel();
+    stopping.server.stop.graceful.cancel();
     eventually_async("the listener to close", async || {
         TcpStream::connect(&http.0).await.is_err()
     })

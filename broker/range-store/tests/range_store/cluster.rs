@@ -1,33 +1,27 @@
 //! Nodes that run the range store, and helpers that read a store.
 
-use crate::nodes::Nodes;
 use futures_util::future::join_all;
-use raftline_range_store::{Error, Options, RangeStore, Scan};
+use raftline_range_store::{Error, Options, RangeStore, Scan, register};
+use raftline_tests::cluster::Cluster;
 
 pub type Pairs = Vec<(Vec<u8>, Vec<u8>)>;
 
-impl Nodes {
-    /// Starts `count` nodes that run the range store.
-    pub async fn start(count: usize) -> Self {
-        let mut nodes = Self::unstarted(count);
-        nodes.resume().await;
-        nodes
-    }
+/// Starts `count` nodes that run the range store.
+pub async fn start(count: usize) -> Cluster {
+    Cluster::of_nodes(count, |_, builder| register(builder)).await
+}
 
-    /// Opens the store on every node.
-    pub async fn open(&self, name: &str, options: Options) -> Vec<RangeStore> {
-        let openings = self
-            .ids()
-            .map(|id| RangeStore::open(self.node(id), name, options.clone()));
+pub async fn resume(cluster: &mut Cluster) {
+    cluster.start_nodes(|_, builder| register(builder)).await;
+}
 
-        let opened = join_all(openings).await;
-        opened.into_iter().map(Result::unwrap).collect()
-    }
+/// Opens the store on every node.
+pub async fn open(cluster: &Cluster, name: &str, options: Options) -> Vec<RangeStore> {
+    let nodes = cluster.nodes().into_iter().map(|id| cluster.node(id.0));
+    let openings = nodes.map(|node| RangeStore::open(node, name, options.clone()));
 
-    pub async fn resume(&mut self) {
-        self.start_all(|_, builder| raftline_range_store::register(builder))
-            .await;
-    }
+    let opened = join_all(openings).await;
+    opened.into_iter().map(Result::unwrap).collect()
 }
 
 pub async fn collect(mut scan: Scan) -> Result<Pairs, Error> {

@@ -1,7 +1,7 @@
 //! A deleted region, a corrupt file, and a full disk.
 
-use crate::cluster::{collect, pairs};
-use crate::nodes::Nodes;
+use crate::cluster::{collect, open, pairs, resume, start};
+use raftline_embed::client::NodeId;
 use raftline_range_store::{Error, KeyRange, Options};
 use raftline_wait::eventually_async;
 use std::fs;
@@ -11,8 +11,8 @@ use std::time::Duration;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_deleted_region_is_a_gap_for_its_keys_only() {
-    let mut cluster = Nodes::start(1).await;
-    let store = cluster.open("gaps", Options::default()).await.remove(0);
+    let mut cluster = start(1).await;
+    let store = open(&cluster, "gaps", Options::default()).await.remove(0);
     for key in ["a", "h", "p"] {
         store.put(key, "value").await.unwrap();
     }
@@ -49,26 +49,28 @@ async fn a_deleted_region_is_a_gap_for_its_keys_only() {
     );
 
     // Opening the store must not fill the gap with an empty region.
-    let reopened = cluster.open("gaps", Options::default()).await.remove(0);
+    let reopened = open(&cluster, "gaps", Options::default()).await.remove(0);
     assert_eq!(reopened.get("a").await, Err(gap));
 
-    cluster.stop_all().await;
+    cluster.stop_nodes().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_flipped_byte_in_a_regions_file_is_never_served() {
     // With a single node, no other replica can answer in place of the corrupt one.
-    let mut cluster = Nodes::start(1).await;
-    let store = cluster.open("corrupt", Options::default()).await.remove(0);
+    let mut cluster = start(1).await;
+    let store = open(&cluster, "corrupt", Options::default())
+        .await
+        .remove(0);
     store.put("key", VALUE).await.unwrap();
 
-    let regions = cluster.data_dir(1).join("machines/persistent");
+    let regions = cluster.data_dir(NodeId(1)).join("machines/persistent");
     let file = eventually_async("the value to reach a file", async || {
         file_with_value(&regions)
     })
     .await;
     drop(store);
-    cluster.stop_all().await;
+    cluster.stop_nodes().await;
 
     let mut bytes = fs::read(&file).unwrap();
     assert!(position_of_value(&bytes).is_some());
@@ -77,8 +79,10 @@ async fn a_flipped_byte_in_a_regions_file_is_never_served() {
     }
     fs::write(file, bytes).unwrap();
 
-    cluster.resume().await;
-    let store = cluster.open("corrupt", Options::default()).await.remove(0);
+    resume(&mut cluster).await;
+    let store = open(&cluster, "corrupt", Options::default())
+        .await
+        .remove(0);
 
     let value = eventually_async("an answer", async || store.get("key").await).await;
     assert_eq!(value.as_deref(), Some(VALUE.as_bytes()));
@@ -86,23 +90,23 @@ async fn a_flipped_byte_in_a_regions_file_is_never_served() {
     let found = collect(store.scan(KeyRange::all())).await.unwrap();
     assert_eq!(found, pairs(&[("key", VALUE)]));
 
-    cluster.stop_all().await;
+    cluster.stop_nodes().await;
 }
 
 /// Only the region's file is on the full disk, so the log still accepts the writes that make the machine fail.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_full_disk_deletes_no_region_file() {
-    let mut cluster = Nodes::start(1).await;
-    cluster.stop_all().await;
-    let machines = cluster.data_dir(1).join("machines");
+    let mut cluster = start(1).await;
+    cluster.stop_nodes().await;
+    let machines = cluster.data_dir(NodeId(1)).join("machines");
     let Some(mount) = Tmpfs::mount(&machines) else {
         eprintln!("SKIPPED a_full_disk_deletes_no_region_file: this user may not mount a tmpfs");
         return;
     };
 
-    cluster.resume().await;
+    resume(&mut cluster).await;
     let options = Options::default().timeout(Duration::from_secs(2));
-    let store = cluster.open("full", options).await.remove(0);
+    let store = open(&cluster, "full", options).await.remove(0);
     let large = vec![7; 250 << 10];
 
     // These exceed the size at which a checkpoint is due at once.
@@ -146,7 +150,7 @@ async fn a_full_disk_deletes_no_region_file() {
     assert!(witness.exists(), "the region was rebuilt");
 
     drop(store);
-    cluster.stop_all().await;
+    cluster.stop_nodes().await;
     drop(mount);
 }
 

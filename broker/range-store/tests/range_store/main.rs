@@ -6,7 +6,4 @@
 mod cluster;
 mod damage;
 mod model;
-#[allow(dead_code, reason = "the library's tests use the other methods")]
-#[path = "../../../embed/tests/embed/nodes.rs"]
-mod nodes;
 mod operations;

@@ -1,7 +1,6 @@
 //! Compares random operations with a `BTreeMap`. `RAFTLINE_SEED` repeats a run.
 
-use crate::cluster::{Pairs, collect};
-use crate::nodes::Nodes;
+use crate::cluster::{Pairs, collect, open, resume, start};
 use raftline_range_store::{Batch, Error, KeyRange, Options, RangeStore};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -18,14 +17,14 @@ async fn all_operations_match_a_model_across_splits_and_a_restart() {
         starts: BTreeSet::from([Vec::new()]),
         random: StdRng::seed_from_u64(seed),
     };
-    let mut cluster = Nodes::start(3).await;
+    let mut cluster = start(3).await;
 
     model.run(&cluster).await;
-    cluster.stop_all().await;
+    cluster.stop_nodes().await;
 
-    cluster.resume().await;
+    resume(&mut cluster).await;
     model.run(&cluster).await;
-    cluster.stop_all().await;
+    cluster.stop_nodes().await;
 }
 
 struct Model {
@@ -37,8 +36,8 @@ struct Model {
 
 impl Model {
     /// Uses the nodes in turns, so that most splits outdate the bounds that the next node has cached.
-    async fn run(&mut self, cluster: &Nodes) {
-        let stores = cluster.open("model", Options::default()).await;
+    async fn run(&mut self, cluster: &raftline_tests::cluster::Cluster) {
+        let stores = open(cluster, "model", Options::default()).await;
         self.check_all(&stores).await;
 
         for turn in 1..=250 {

@@ -1,7 +1,6 @@
 //! Size limits, batches, splits by size, and several stores on one node.
 
-use crate::cluster::{Pairs, collect, pairs};
-use crate::nodes::Nodes;
+use crate::cluster::{Pairs, collect, open, pairs, start};
 use raftline_range_store::{
     BATCH_BYTES_MAX, Batch, Error, KEY_BYTES_MAX, KeyRange, Options, RangeStore, VALUE_BYTES_MAX,
 };
@@ -9,7 +8,7 @@ use raftline_wait::eventually_async;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_invalid_name_or_split_size_is_refused() {
-    let mut cluster = Nodes::start(1).await;
+    let mut cluster = start(1).await;
     let node = cluster.node(1);
 
     for name in ["", "a/b", "é", &"a".repeat(201)] {
@@ -20,13 +19,13 @@ async fn an_invalid_name_or_split_size_is_refused() {
     let opened = RangeStore::open(node, "tiny", Options::default().split_bytes(64)).await;
     assert_eq!(opened.err(), Some(Error::SplitSizeTooSmall(64)));
 
-    cluster.stop_all().await;
+    cluster.stop_nodes().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn oversized_writes_are_refused_and_the_largest_pairs_survive_a_split() {
-    let mut cluster = Nodes::start(1).await;
-    let store = cluster.open("limits", Options::default()).await.remove(0);
+    let mut cluster = start(1).await;
+    let store = open(&cluster, "limits", Options::default()).await.remove(0);
 
     let outcome = store.put(vec![0; KEY_BYTES_MAX + 1], "value").await;
     assert!(
@@ -71,13 +70,15 @@ async fn oversized_writes_are_refused_and_the_largest_pairs_survive_a_split() {
     largest.reverse();
     assert!(collect(store.scan_reverse(KeyRange::all())).await.unwrap() == largest);
 
-    cluster.stop_all().await;
+    cluster.stop_nodes().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_batch_that_spans_regions_changes_nothing() {
-    let mut cluster = Nodes::start(1).await;
-    let store = cluster.open("batches", Options::default()).await.remove(0);
+    let mut cluster = start(1).await;
+    let store = open(&cluster, "batches", Options::default())
+        .await
+        .remove(0);
 
     store
         .write(Batch::new().put("a", "1").put("m", "1"))
@@ -91,30 +92,30 @@ async fn a_batch_that_spans_regions_changes_nothing() {
     let found = collect(store.scan(KeyRange::all())).await.unwrap();
     assert_eq!(found, pairs(&[("a", "1"), ("m", "1")]));
 
-    cluster.stop_all().await;
+    cluster.stop_nodes().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_store_that_is_opened_twice_splits_until_its_last_handle_is_dropped() {
-    let mut cluster = Nodes::start(1).await;
-    let first = cluster.open("twice", Options::default()).await.remove(0);
-    let second = cluster.open("twice", Options::default()).await.remove(0);
+    let mut cluster = start(1).await;
+    let first = open(&cluster, "twice", Options::default()).await.remove(0);
+    let second = open(&cluster, "twice", Options::default()).await.remove(0);
 
     first.split_at("m").await.unwrap();
     drop(first);
     second.split_at("f").await.unwrap();
     assert_eq!(second.regions().await.unwrap().len(), 3);
 
-    cluster.stop_all().await;
+    cluster.stop_nodes().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn regions_split_by_size_while_they_are_written() {
     const SPLIT_BYTES: u64 = 64 << 10;
 
-    let mut cluster = Nodes::start(3).await;
+    let mut cluster = start(3).await;
     let options = Options::default().split_bytes(SPLIT_BYTES);
-    let stores = cluster.open("growing", options).await;
+    let stores = open(&cluster, "growing", options).await;
 
     let expected: Pairs = (0..150)
         .map(|byte| (vec![byte], vec![byte; 1000]))
@@ -145,13 +146,13 @@ async fn regions_split_by_size_while_they_are_written() {
         assert!(collect(store.scan(KeyRange::all())).await.unwrap() == expected);
     }
 
-    cluster.stop_all().await;
+    cluster.stop_nodes().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_scan_continues_after_its_region_has_split() {
-    let mut cluster = Nodes::start(1).await;
-    let store = cluster.open("scans", Options::default()).await.remove(0);
+    let mut cluster = start(1).await;
+    let store = open(&cluster, "scans", Options::default()).await.remove(0);
 
     // These pairs need several pages.
     let expected: Pairs = (0..30)
@@ -172,16 +173,18 @@ async fn a_scan_continues_after_its_region_has_split() {
     let rest = collect(backward).await.unwrap();
     assert!(rest.iter().eq(expected.iter().rev().skip(1)));
 
-    cluster.stop_all().await;
+    cluster.stop_nodes().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn two_stores_share_no_keys_or_regions() {
-    let mut cluster = Nodes::start(1).await;
+    let mut cluster = start(1).await;
 
     // One name is a prefix of the other, as are the names of their groups.
-    let first = cluster.open("users", Options::default()).await.remove(0);
-    let second = cluster.open("users.1", Options::default()).await.remove(0);
+    let first = open(&cluster, "users", Options::default()).await.remove(0);
+    let second = open(&cluster, "users.1", Options::default())
+        .await
+        .remove(0);
 
     for key in ["a", "z"] {
         first.put(key, "first").await.unwrap();
@@ -201,5 +204,5 @@ async fn two_stores_share_no_keys_or_regions() {
     assert_eq!(found, pairs(&[("a", "second")]));
     assert_eq!(second.regions().await.unwrap().len(), 1);
 
-    cluster.stop_all().await;
+    cluster.stop_nodes().await;
 }

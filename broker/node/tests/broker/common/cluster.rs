@@ -1,23 +1,16 @@
-//! A test cluster of brokers in one process, over real sockets.
+//! A preset of the fixture: several brokers in the test's process, each with its clients.
 
-use super::{ANY, Client, RunningBroker, configured};
+use super::{ANY, Client, Fixture, RunningBroker};
 use raftline_broker::config::Config;
-use raftline_broker::free_addresses::PortReservations;
-use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use raftline_proto::ids::NodeId;
+use std::path::Path;
 
 /// A cluster of brokers, each of which can be stopped and restarted.
 pub struct Cluster {
-    pub addresses: Vec<String>,
-    pub directories: Vec<PathBuf>,
     pub nodes: Vec<Option<RunningBroker>>,
-    /// Extra command-line arguments for every broker.
-    pub extra_args: &'static [&'static str],
+    pub fixture: Fixture,
     /// Extra command-line arguments for each single broker.
-    pub node_args: Vec<Vec<String>>,
-    /// The address through which one broker reaches another, if it is not the other's own.
-    pub routes: BTreeMap<(usize, usize), String>,
-    _ports: PortReservations,
+    node_args: Vec<Vec<String>>,
 }
 
 impl Cluster {
@@ -26,24 +19,18 @@ impl Cluster {
         Self::start_with(directory, &[]).await
     }
 
-    pub async fn start_with(directory: &Path, more: &'static [&'static str]) -> Self {
+    pub async fn start_with(directory: &Path, more: &[&str]) -> Self {
         Self::unstarted(directory, 3, more).start_all().await
     }
 
     /// Configures `size` brokers, without starting them.
-    pub fn unstarted(directory: &Path, size: usize, more: &'static [&'static str]) -> Self {
-        let mut ports = PortReservations::default();
+    pub fn unstarted(directory: &Path, size: usize, more: &[&str]) -> Self {
+        let extra = [&["--workers", "1"], more].concat();
 
         Self {
-            addresses: ports.reserve_addresses(size).unwrap(),
-            directories: (1..=size)
-                .map(|node| directory.join(format!("n{node}")))
-                .collect(),
             nodes: (0..size).map(|_| None).collect(),
-            extra_args: more,
+            fixture: Fixture::prepare("", "test", size, directory, &extra),
             node_args: vec![Vec::new(); size],
-            routes: BTreeMap::new(),
-            _ports: ports,
         }
     }
 
@@ -73,23 +60,16 @@ impl Cluster {
 
     /// Builds a broker's configuration.
     pub fn config(&self, node: usize) -> Config {
-        let peers: Vec<String> = self
-            .addresses
-            .iter()
-            .zip(1..)
-            .map(|(address, peer)| {
-                let address = self.routes.get(&(node, peer)).unwrap_or(address);
-                format!("--peer={peer}={address}")
-            })
-            .collect();
+        self.fixture
+            .config(node_id(node), &self.node_args[node - 1])
+    }
 
-        let id = node.to_string();
-        let mut args = vec!["--cluster", "test", "--node-id", &id, "--workers", "1"];
-        args.extend(self.extra_args);
-        args.extend(self.node_args[node - 1].iter().map(String::as_str));
-        args.extend(["--data-dir", self.directories[node - 1].to_str().unwrap()]);
-        args.extend(peers.iter().map(String::as_str));
-        configured(&args)
+    pub fn address(&self, node: usize) -> String {
+        self.fixture.address(node_id(node))
+    }
+
+    pub fn data_dir(&self, node: usize) -> &Path {
+        self.fixture.data_dir(node_id(node))
     }
 
     pub fn client(&self, node: usize) -> Client {
@@ -105,4 +85,8 @@ impl Cluster {
             node.stop().await.unwrap();
         }
     }
+}
+
+pub fn node_id(node: usize) -> NodeId {
+    NodeId(node.try_into().unwrap())
 }

@@ -94,7 +94,7 @@ impl Cluster {
 
     /// Returns a broker's Kafka address. Its id may have Kafka's signed type.
     pub fn kafka(&self, node: impl TryInto<usize, Error: Debug>) -> String {
-        kafka_address(&self.directories[node.try_into().unwrap() - 1])
+        kafka_address(self.data_dir(node.try_into().unwrap()))
     }
 
     /// Opens a Kafka connection to a broker.

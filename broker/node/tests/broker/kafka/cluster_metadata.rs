@@ -3,6 +3,7 @@
 
 use crate::common::batch;
 use crate::common::cluster::Cluster;
+use crate::common::cluster::node_id;
 use crate::kafka::client::{name, only_produced, produce, text};
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use kafka_protocol::messages::create_topics_request::{CreatableReplicaAssignment, CreatableTopic};
@@ -94,8 +95,10 @@ impl Network {
 
         for from in 1..=size {
             for to in (1..=size).filter(|to| *to != from) {
-                let proxy = LinkProxy::new(from, to, cluster.addresses[to - 1].clone()).await;
-                cluster.routes.insert((from, to), proxy.address.to_string());
+                let proxy = LinkProxy::new(from, to, cluster.address(to)).await;
+                cluster
+                    .fixture
+                    .route(node_id(from), node_id(to), proxy.address.to_string());
                 proxies.push(proxy);
             }
         }
@@ -241,7 +244,7 @@ async fn closed_replica_is_reported_offline_and_its_broker_still_knows_the_leade
 
     let damaged = leader % 3 + 1;
     cluster.stop_node(damaged).await;
-    misplace_segment(&cluster.directories[damaged - 1]);
+    misplace_segment(cluster.data_dir(damaged));
     cluster.start_node(damaged).await;
 
     let others: Vec<usize> = (1..=3).filter(|node| *node != damaged).collect();

@@ -42,7 +42,7 @@ impl Cluster {
         } else {
             "kafka.addr".into()
         };
-        std::fs::read_to_string(self.directories[node - 1].join(file))
+        std::fs::read_to_string(self.data_dir(node).join(file))
             .unwrap()
             .trim()
             .to_owned()

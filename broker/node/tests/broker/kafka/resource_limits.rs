@@ -7,7 +7,7 @@ mod stored_data;
 mod unread_responses;
 
 use crate::common::http::HttpClient;
-use crate::common::{ANY, ProduceStream, TEST_TIMEOUT, connect, create};
+use crate::common::{ANY, Fixture, ProduceStream, TEST_TIMEOUT, connect, create};
 use crate::kafka::client::{Connection, kafka_address, produce};
 use bytes::Bytes;
 use http_body_util::{BodyExt, StreamBody};
@@ -15,9 +15,9 @@ use hyper::body::Frame;
 use raftline_broker::server::{ADDRESS_FILE, HTTP_ADDRESS_FILE};
 use raftline_proto::api;
 use raftline_proto::batch::{Builder, Codec};
+use raftline_proto::ids::NodeId;
 use raftline_proto::time::Timestamp;
 use raftline_wait::eventually_async;
-use std::process::{Child, Command, Stdio};
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
@@ -34,10 +34,11 @@ const CAP_MIB: usize = 640;
 
 static ZEROS: [u8; MIB] = [0; MIB];
 
-/// A broker process under `ulimit -d`, killed on drop.
+const NODE: NodeId = NodeId(1);
+
+/// A preset of the fixture: one broker process under a memory cap.
 struct Capped {
-    child: Child,
-    directory: tempfile::TempDir,
+    cluster: Fixture,
     grpc: String,
 }
 
@@ -47,31 +48,19 @@ impl Capped {
     }
 
     async fn with_cap(cap_mib: usize, flags: &[&str]) -> Self {
-        let directory = tempfile::tempdir().unwrap();
-        let child = Command::new("sh")
-            .args([
-                "-c",
-                &format!("ulimit -d {} && exec \"$@\"", cap_mib << 10),
-                "sh",
-            ])
-            .args([
-                env!("CARGO_BIN_EXE_raftlined"),
-                "--dev",
-                "--shards",
-                "1",
-                "--log-level",
-                "error",
-            ])
+        let mut cluster = Fixture::unstarted(env!("CARGO_BIN_EXE_raftlined"), "capped", 1);
+        cluster.limit_memory(cap_mib);
+
+        let mut command = cluster.broker_command();
+        command
+            .args(["--dev", "--log-level", "error"])
             .args(["--grpc", ANY, "--kafka", ANY, "--http", ANY, "--data-dir"])
-            .arg(directory.path())
-            .args(flags)
-            .stdout(Stdio::null())
-            .spawn()
-            .unwrap();
+            .arg(cluster.data_dir(NODE))
+            .args(flags);
+        cluster.launch(NODE, &mut command);
 
         let mut broker = Self {
-            child,
-            directory,
+            cluster,
             grpc: String::new(),
         };
         broker.grpc = broker.address(ADDRESS_FILE).await;
@@ -80,7 +69,7 @@ impl Capped {
 
     async fn address(&self, file: &str) -> String {
         eventually_async("the address file", async || {
-            std::fs::read_to_string(self.directory.path().join(file)).ok()
+            std::fs::read_to_string(self.cluster.data_dir(NODE).join(file)).ok()
         })
         .await
         .trim()
@@ -88,11 +77,12 @@ impl Capped {
     }
 
     async fn kafka(&self) -> Connection {
-        Connection::open(&kafka_address(self.directory.path())).await
+        Connection::open(&kafka_address(self.cluster.data_dir(NODE))).await
     }
 
     fn peak_mib(&self) -> usize {
-        let status = std::fs::read_to_string(format!("/proc/{}/status", self.child.id())).unwrap();
+        let process = self.cluster.process_id(NODE).unwrap();
+        let status = std::fs::read_to_string(format!("/proc/{process}/status")).unwrap();
         let line = status
             .lines()
             .find_map(|line| line.strip_prefix("VmHWM:"))
@@ -106,13 +96,6 @@ impl Capped {
         let peak = self.peak_mib();
         println!("peak resident memory: {peak} MiB");
         assert!(peak < mib, "the broker used {peak} MiB");
-    }
-}
-
-impl Drop for Capped {
-    fn drop(&mut self) {
-        drop(self.child.kill());
-        drop(self.child.wait());
     }
 }
 

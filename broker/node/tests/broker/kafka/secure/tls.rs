@@ -1,7 +1,7 @@
 //! TLS certificates of listeners, clients and brokers.
 
 use super::{SecuredBroker, config};
-use crate::common::RunningBroker;
+use crate::common::{Fixture, RunningBroker};
 use crate::kafka::client::Connection;
 use expect_test::expect;
 use hyper_util::rt::TokioIo;
@@ -289,10 +289,7 @@ async fn unsafe_security_settings_prevent_startup() {
     let secured = SecuredBroker::start("").await;
     let startup_error = async |flags: &str| {
         let config = config(&secured.path(""), flags);
-        Box::pin(raftline_broker::server::serve(config, <_>::default()))
-            .await
-            .unwrap_err()
-            .to_string()
+        Fixture::startup_error(config).await.to_string()
     };
 
     std::fs::set_permissions(secured.path("node-3.key"), PermissionsExt::from_mode(0o644)).unwrap();

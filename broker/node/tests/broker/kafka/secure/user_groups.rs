@@ -223,7 +223,7 @@ async fn start_mixed_cluster() -> (SecuredBroker, Cluster) {
     }
 
     let cluster = Cluster::unstarted(directory.path(), 3, &[]);
-    let addresses = cluster.addresses.clone();
+    let addresses = cluster.fixture.addresses();
     let folder = directory.path().to_str().unwrap();
     let args = |node: usize| -> Vec<String> {
         let own = if node == 1 { READS_GROUPS } else { "" };
