@@ -8,7 +8,7 @@ use raftline_proto::ids::{GroupId, NodeId, PartitionIndex};
 use raftline_raft::types::Role;
 use raftline_services::audit::{self, changes};
 use raftline_services::broker::Broker;
-use raftline_services::inquiry::{Inquiry, InquiryError};
+use raftline_services::inquiry::Inquiry;
 use raftline_services::replicas::ReplicaReport;
 use raftline_shard::types::{ControllerCommand, ControllerError};
 use serde::{Deserialize, Serialize};
@@ -22,8 +22,6 @@ pub(crate) enum CopyState {
     Unusable,
     /// The replica is still starting, or its shard thread does not respond.
     Unknown,
-    /// The broker runs a version that does not support this inquiry.
-    Unsupported,
     Readable {
         /// The term and the index of the replica's last entry.
         last: (u64, u64),
@@ -96,9 +94,9 @@ impl RecoveryCheck {
             survivor: survivor.0,
         };
 
-        let check_here = || Box::pin(self.objection_to_recovery(topic, index, survivor));
         let objection = if controller == self.broker.identity.node() {
-            tokio::time::timeout(inquiry.timeout(), check_here())
+            let check = Box::pin(self.objection_to_recovery(topic, index, survivor));
+            tokio::time::timeout(inquiry.timeout(), check)
                 .await
                 .map_err(|_| ControllerError::Busy)?
         } else {
@@ -109,7 +107,6 @@ impl RecoveryCheck {
                 .await
             {
                 Ok((objection, _)) => objection,
-                Err(InquiryError::Unsupported) => check_here().await,
                 Err(_) => return Err(ControllerError::Busy.into()),
             }
         };
@@ -157,7 +154,6 @@ impl RecoveryCheck {
                         Err(_) if self.broker.view.is_closed_on(node, record.group) => {
                             CopyState::Unusable
                         }
-                        Err(InquiryError::Unsupported) => CopyState::Unsupported,
                         Err(_) => CopyState::Unknown,
                     },
                 );
@@ -212,8 +208,6 @@ impl RecoveryCheck {
 fn better_copy(copies: &BTreeMap<NodeId, CopyState>, survivor: NodeId) -> Option<String> {
     let kept = match copies.get(&survivor) {
         Some(CopyState::Readable { last, .. }) => *last,
-        // Recoveries have to keep working during a rolling upgrade.
-        Some(CopyState::Unsupported) => return None,
         Some(CopyState::Unknown | CopyState::Unusable) | None => (0, 0),
     };
 
@@ -228,12 +222,6 @@ fn better_copy(copies: &BTreeMap<NodeId, CopyState>, survivor: NodeId) -> Option
             "broker {node} did not report the state of its copy, which may have more records. Wait until \
              that broker has loaded its data, or stop it if it hangs. Then run the command again"
         )),
-        CopyState::Unsupported => (kept == (0, 0)).then(|| {
-            format!(
-                "broker {node} still has a usable copy, whose records would be lost. To recover from that \
-                 copy, make sure that this machine can reach broker {node}, then run the command again"
-            )
-        }),
         CopyState::Unusable => None,
     })
 }
@@ -253,7 +241,7 @@ mod tests {
             better_copy(&copies, NodeId(survivor)).map(|reason| reason[..8].to_owned())
         };
         assert_eq!(
-            blamed(&[readable(2, 5), readable(1, 9), CopyState::Unsupported], 1),
+            blamed(&[readable(2, 5), readable(1, 9), CopyState::Unusable], 1),
             None
         );
         assert_eq!(
@@ -268,10 +256,6 @@ mod tests {
         assert_eq!(
             blamed(&[readable(2, 5), CopyState::Unknown], 1).as_deref(),
             Some("broker 2")
-        );
-        assert_eq!(
-            blamed(&[CopyState::Unsupported], 9).as_deref(),
-            Some("broker 1")
         );
     }
 }

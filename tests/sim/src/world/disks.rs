@@ -563,13 +563,4 @@ impl World {
             node.sync_fails = true;
         });
     }
-
-    /// Returns the index of a replica's last durable entry. It is used by tests that script a specific scenario.
-    #[must_use]
-    pub fn durable_last(&mut self, id: NodeId, group: GroupId) -> Index {
-        let Some(node) = self.nodes.get(&id) else {
-            return Index::ZERO;
-        };
-        self.durable.log(node, group).last().index
-    }
 }

@@ -131,17 +131,15 @@ async fn register(admin: &Admin, group: &str) -> anyhow::Result<()> {
         return Ok(());
     };
 
-    let cause = match error.code() {
+    match error.code() {
         // A worker has created the group meanwhile.
-        Some(ErrorCode::GroupNotEmpty) => return Ok(()),
-        Some(ErrorCode::NotAuthorized) => "you lack the `read` permission on it",
-        Some(ErrorCode::InvalidRequest) => "the broker is too old to create an empty group",
+        Some(ErrorCode::GroupNotEmpty) => {}
+        Some(ErrorCode::NotAuthorized) => note(&format!(
+            "note: share group {group} is listed only once its first worker joins, because you lack the `read` permission on it"
+        )),
         _ => return Err(error).context("the configs are set, but creating the group failed"),
-    };
+    }
 
-    note(&format!(
-        "note: share group {group} is listed only once its first worker joins, because {cause}"
-    ));
     Ok(())
 }
 
