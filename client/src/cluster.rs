@@ -7,6 +7,7 @@ use crate::error::{Attempts, ConnectError, ErrorCode, Refusal};
 use crate::limits::{MESSAGE_BYTES_DEFAULT, OFFSET_LOOKUPS_MAX};
 use crate::task::in_own_task;
 use crate::wire::Convert;
+use backon::{BackoffBuilder as _, ExponentialBackoff, ExponentialBuilder};
 use parking_lot::RwLock;
 use raftline_proto::api;
 use raftline_proto::ids::{NodeId, Term};
@@ -308,32 +309,35 @@ pub(crate) fn refusal(error: api::Error) -> Refusal {
 
 /// Bounded exponential backoff. Each delay is shortened by up to a third at random, so that clients do not all retry at
 /// the same time.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub(crate) struct Backoff {
-    next: Duration,
-    min: Duration,
-    max: Duration,
+    builder: ExponentialBuilder,
+    delays: ExponentialBackoff,
 }
 
 impl Backoff {
     pub(crate) fn new(config: &ClientConfig) -> Self {
+        let builder = ExponentialBuilder::new()
+            .with_min_delay(config.backoff_min)
+            .with_max_delay(config.backoff_max)
+            .without_max_times();
+
         Self {
-            next: config.backoff_min,
-            min: config.backoff_min,
-            max: config.backoff_max,
+            builder,
+            delays: builder.build(),
         }
     }
 
     /// Returns the next delay.
     pub(crate) fn next_delay(&mut self) -> Duration {
-        let pause = self.next;
-        self.next = (self.next * 2).min(self.max);
-        pause.mul_f64(1.0 - rand::random::<f64>() / 3.0)
+        // backon's own jitter would exceed `backoff_max`.
+        let delay = self.delays.next().expect("the attempts have no limit");
+        delay.mul_f64(1.0 - rand::random::<f64>() / 3.0)
     }
 
     /// Resets the delay to its minimum. Call it after a success.
     pub(crate) fn reset(&mut self) {
-        self.next = self.min;
+        self.delays = self.builder.build();
     }
 }
 

@@ -9,6 +9,7 @@
 use crate::blocking::spawn_blocking;
 use futures_util::FutureExt as _;
 use parking_lot::Mutex;
+use raftline_common::backoff::Backoff;
 use raftline_engine::threads::handle::Shards;
 use raftline_proto::ids::{GroupId, NodeId, Offset};
 use raftline_proto::metadata::PartitionRecord;
@@ -80,7 +81,7 @@ impl CopyChecks {
             group, assignment, ..
         } = check;
         let mut unverified = check.nodes.clone();
-        let mut pause = PAUSE_MIN;
+        let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX);
 
         while self.is_awaited(&check) {
             let permit = requests.acquire().await;
@@ -114,8 +115,7 @@ impl CopyChecks {
                     .await;
             }
 
-            sleep(pause).await;
-            pause = (pause * 2).min(PAUSE_MAX);
+            sleep(backoff.next_pause()).await;
         }
     }
 

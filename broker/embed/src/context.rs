@@ -6,6 +6,7 @@ use crate::node::NodeRuntime;
 use crate::session::Session;
 use parking_lot::Mutex;
 use raftline_admin::Admin;
+use raftline_common::backoff::Backoff;
 use raftline_proto::ids::TopicId;
 use raftline_proto::time::Monotonic;
 use raftline_services::broker::Broker;
@@ -28,7 +29,7 @@ pub(crate) struct NodeContext {
 pub(crate) struct Retries<'a> {
     broker: &'a Broker,
     pub deadline: Monotonic,
-    pause: Duration,
+    backoff: Backoff,
 }
 
 impl NodeContext {
@@ -68,7 +69,7 @@ impl NodeContext {
         Retries {
             broker: &self.broker,
             deadline: self.broker.clock.after(timeout),
-            pause: RETRY_PAUSE_MIN,
+            backoff: Backoff::new(RETRY_PAUSE_MIN, RETRY_PAUSE_MAX),
         }
     }
 
@@ -88,8 +89,7 @@ impl Retries<'_> {
 
     /// Waits before the next attempt. Fails if there must be none.
     pub async fn pause(&mut self) -> Result<(), Error> {
-        tokio::time::sleep(self.pause.min(self.time_left())).await;
-        self.pause = (self.pause * 2).min(RETRY_PAUSE_MAX);
+        tokio::time::sleep(self.backoff.next_pause().min(self.time_left())).await;
 
         self.check()
     }

@@ -174,7 +174,3 @@ with_substitutes! {
     /// Makes a timer from [`create_timer`] fire once, after `delay`.
     pub fn arm_timer(timer: BorrowedFd<'_>, delay: Duration) -> io::Result<()>;
 }
-
-fn parse_pid(text: &str) -> Option<Pid> {
-    Pid::from_raw(text.parse().ok()?)
-}

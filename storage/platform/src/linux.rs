@@ -8,10 +8,11 @@ pub(crate) use usage::{
     total_memory,
 };
 
-use crate::{ProcessLink, parse_pid};
+use crate::ProcessLink;
 use memmap2::MmapMut;
+use procfs::process::{Process, all_processes};
 use rustix::fs::{Advice, CWD, FallocateFlags, Mode, OFlags, RenameFlags, renameat_with};
-use rustix::process::{getpid, set_child_subreaper};
+use rustix::process::{Pid, getpid, set_child_subreaper};
 use rustix::time::{Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec};
 use std::fs::{self, File};
 use std::io;
@@ -71,8 +72,7 @@ pub(crate) fn mount_id(dir: &Path) -> io::Result<String> {
 }
 
 pub(crate) fn boot_id() -> Option<String> {
-    let text = fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
-    Some(text.trim().to_owned())
+    procfs::sys::kernel::random::boot_id().ok()
 }
 
 pub(crate) fn lower_thread_priority(niceness: i32) {
@@ -102,32 +102,17 @@ pub(crate) fn adopt_orphans() -> io::Result<()> {
 }
 
 pub(crate) fn is_in_foreground() -> bool {
-    let fields = stat_fields("self").unwrap_or_default();
-    matches!(&fields[..], [_, _, group, _, _, foreground, ..] if group == foreground)
+    let stat = Process::myself().and_then(|process| process.stat());
+    stat.is_ok_and(|stat| stat.pgrp == stat.tpgid)
 }
 
 pub(crate) fn processes() -> Vec<ProcessLink> {
-    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
-    let links = entries.filter_map(|entry| {
-        let name = entry.file_name().into_string().ok()?;
+    let links = all_processes().into_iter().flatten().filter_map(|process| {
+        let stat = process.ok()?.stat().ok()?;
         Some(ProcessLink {
-            id: parse_pid(&name)?,
-            parent: parse_pid(stat_fields(&name)?.get(1)?)?,
+            id: Pid::from_raw(stat.pid)?,
+            parent: Pid::from_raw(stat.ppid)?,
         })
     });
     links.collect()
-}
-
-/// Returns the fields of `/proc/PROCESS/stat` that follow the program's name, starting with the state and the parent.
-fn stat_fields(process: &str) -> Option<Vec<String>> {
-    let stat = fs::read(format!("/proc/{process}/stat")).ok()?;
-    // The name may contain any bytes, including spaces and parentheses.
-    Some(
-        String::from_utf8_lossy(&stat)
-            .rsplit_once(')')?
-            .1
-            .split_whitespace()
-            .map(str::to_owned)
-            .collect(),
-    )
 }

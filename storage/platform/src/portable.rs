@@ -2,7 +2,7 @@
 //!
 //! Hints are omitted. Optional facilities are reported as unsupported, which callers must handle on Linux too.
 
-use crate::{ProcessLink, ProcessUsage, ffi, parse_pid};
+use crate::{ProcessLink, ProcessUsage, ffi};
 use memmap2::MmapMut;
 use rustix::io::Errno;
 use rustix::process::Pid;
@@ -152,8 +152,8 @@ fn list_with_ps() -> io::Result<Vec<ProcessLink>> {
     let links = listing.lines().filter_map(|line| {
         let mut fields = line.split_whitespace();
         Some(ProcessLink {
-            id: parse_pid(fields.next()?)?,
-            parent: parse_pid(fields.next()?)?,
+            id: Pid::from_raw(fields.next()?.parse().ok()?)?,
+            parent: Pid::from_raw(fields.next()?.parse().ok()?)?,
         })
     });
 

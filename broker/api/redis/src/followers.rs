@@ -3,6 +3,7 @@
 use crate::input::ClientInput;
 use crate::session::{Refusal, Session};
 use futures_util::future::join_all;
+use raftline_common::backoff::Backoff;
 use raftline_proto::resp::parse_integer;
 use raftline_proto::resp::reply::ReplyWriter;
 use raftline_services::limits::{REPLICA_POLL_PAUSE_MAX, REPLICA_POLL_PAUSE_MIN};
@@ -59,7 +60,7 @@ impl Session {
         let regions = self.pipeline.written_regions(&table);
         let mut indexes = vec![None; regions.len()];
         let began = Instant::now();
-        let mut pause = REPLICA_POLL_PAUSE_MIN;
+        let mut backoff = Backoff::new(REPLICA_POLL_PAUSE_MIN, REPLICA_POLL_PAUSE_MAX);
 
         loop {
             let mut counts = Vec::new();
@@ -74,10 +75,9 @@ impl Session {
             }
 
             tokio::select! {
-                () = sleep(pause.min(time_left)) => {}
+                () = sleep(backoff.next_pause().min(time_left)) => {}
                 () = input.departure() => return count,
             }
-            pause = (pause * 2).min(REPLICA_POLL_PAUSE_MAX);
         }
     }
 }

@@ -4,6 +4,7 @@
 //! The simulator uses this crate, so it must not depend on Tokio.
 
 pub mod allocator;
+pub mod backoff;
 pub mod build;
 pub mod clock;
 pub mod limits;

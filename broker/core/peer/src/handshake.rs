@@ -5,6 +5,7 @@
 //! data directory) is trusted on first use, and must be the same in every later handshake.
 
 use super::known::KnownPeers;
+use raftline_common::untrusted::excerpt;
 use raftline_identity::{Identity, PeerDiskStatus, Rollback, StartStamp};
 use raftline_proto::ids::{BootId, ClusterId, Incarnation, NodeId};
 use raftline_proto::peer::{Hello, Refusal, RefusalReason, Welcome};
@@ -112,7 +113,7 @@ impl Local {
                 "broker {} belongs to cluster `{}`, but broker {} belongs to cluster `{ours}`. Correct \
                  --cluster or --peer on the misconfigured broker",
                 hello.from_node,
-                printable(&hello.cluster_name),
+                excerpt(&hello.cluster_name),
                 self.identity.node()
             );
             return Err(self.refusal(RefusalReason::OtherCluster, hello, text));
@@ -398,14 +399,6 @@ fn cluster_id(bytes: &[u8]) -> Result<Option<ClusterId>, usize> {
     }
     let bytes: [u8; 16] = bytes.try_into().map_err(|_| bytes.len())?;
     Ok(Some(ClusterId(u128::from_be_bytes(bytes))))
-}
-
-/// Truncates and escapes untrusted text for a log line.
-fn printable(text: &str) -> String {
-    text.chars()
-        .take(64)
-        .flat_map(char::escape_default)
-        .collect()
 }
 
 #[cfg(test)]

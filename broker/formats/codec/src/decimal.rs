@@ -1,9 +1,13 @@
 //! Exact decimal numbers, which never pass through a float.
 
 use crate::limits::DECIMAL_DIGITS_MAX;
+use bigdecimal::BigDecimal;
+use bigdecimal::num_bigint::{BigInt, Sign};
 use std::cmp::Ordering;
 
 /// The number `sign * 0.digits * 10^point`. The digits have no leading or trailing zero.
+///
+/// A filter parses and compares it in linear time. Parsing a record's text as a [`BigDecimal`] takes quadratic time.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Decimal {
     sign: i8,
@@ -60,22 +64,15 @@ impl Decimal {
             return None;
         }
 
-        let mut bytes = vec![0_u8; count / 2 + 1];
-        for place in 0..count {
-            let mut carry = self.digits.get(place).copied().unwrap_or(0);
-            for byte in bytes.iter_mut().rev() {
-                [carry, *byte] = (u16::from(*byte) * 10 + u16::from(carry)).to_be_bytes();
-            }
-        }
-        if self.sign < 0 {
-            negate(&mut bytes);
-        }
+        let mut digits = self.digits.clone();
+        digits.resize(count, 0);
 
-        let padding = bytes
-            .windows(2)
-            .take_while(|pair| pair[0] == sign_byte(&pair[1..]))
-            .count();
-        Some(bytes.split_off(padding))
+        let sign = if self.sign < 0 {
+            Sign::Minus
+        } else {
+            Sign::Plus
+        };
+        Some(BigInt::from_radix_be(sign, &digits, 10)?.to_signed_bytes_be())
     }
 }
 
@@ -86,28 +83,7 @@ pub(crate) fn format(unscaled: &[u8], scale: i64) -> Option<String> {
         return None;
     }
 
-    let is_negative = sign_byte(unscaled) != 0;
-    let mut bytes = unscaled.to_vec();
-    if is_negative {
-        negate(&mut bytes);
-    }
-
-    let mut reversed = vec![b'0'; if scale < 0 { places } else { 0 }];
-    while reversed.len() <= places || bytes.iter().any(|byte| *byte != 0) {
-        let mut remainder = 0;
-        for byte in &mut bytes {
-            let dividend = u16::from_be_bytes([remainder, *byte]);
-            [_, *byte] = (dividend / 10).to_be_bytes();
-            [_, remainder] = (dividend % 10).to_be_bytes();
-        }
-        reversed.push(b'0' + remainder);
-    }
-
-    if scale > 0 {
-        reversed.insert(places, b'.');
-    }
-    reversed.extend(is_negative.then_some(b'-'));
-    Some(reversed.into_iter().rev().map(char::from).collect())
+    Some(BigDecimal::new(BigInt::from_signed_bytes_be(unscaled), scale).to_plain_string())
 }
 
 /// Returns the byte that extends a two's-complement number to the left.
@@ -116,12 +92,5 @@ pub(crate) const fn sign_byte(bytes: &[u8]) -> u8 {
         0xff
     } else {
         0
-    }
-}
-
-fn negate(bytes: &mut [u8]) {
-    let mut carry = true;
-    for byte in bytes.iter_mut().rev() {
-        (*byte, carry) = (!*byte).overflowing_add(carry.into());
     }
 }
