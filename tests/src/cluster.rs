@@ -194,7 +194,6 @@ impl Cluster {
         let mut arguments = vec![
             format!("--node-id={node}"),
             format!("--cluster={cluster}"),
-            format!("--grpc={}", self.address(node)),
             format!("--data-dir={}", self.data_dir(node).display()),
         ];
 

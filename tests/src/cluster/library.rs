@@ -27,10 +27,11 @@ impl Cluster {
         }
     }
 
-    /// Returns a founder's builder without any machine, for a test that starts the node itself and then calls
+    /// Returns a builder with the founders as peers and without any machine, for a test that starts the node itself and then calls
     /// [`Self::add_node`].
     pub fn builder(&self, id: u32) -> NodeBuilder {
-        Node::builder(id, self.data_dir(NodeId(id))).peers((1..).zip(self.addresses()))
+        let data_dir = self.root.join(format!("node-{id}"));
+        Node::builder(id, data_dir).peers((1..).zip(self.addresses()))
     }
 
     pub fn add_node(&mut self, node: Node) {

@@ -65,6 +65,7 @@ impl Cluster {
     fn start_broker_as(&mut self, node: NodeId, cluster: &str, more: &[&str]) {
         let mut command = self.default_command();
         command
+            .args(["--grpc", &self.address(node)])
             .args(self.arguments(node, cluster))
             .args(more)
             .env("RUST_BACKTRACE", "1")
