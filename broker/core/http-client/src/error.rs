@@ -4,8 +4,8 @@ use raftline_security::rustls;
 use std::error::Error as StdError;
 use std::io;
 
-/// The reason why a request failed. An `address` is the server's `HOST:PORT`. No error quotes a URL, which may contain
-/// secrets.
+/// The reason why a request failed. An `address` is the server's `HOST:PORT`, followed by the proxy's if there is one.
+/// No error quotes a URL, which may contain secrets.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("the URL has no host, or an unsupported scheme")]
@@ -34,14 +34,6 @@ impl Error {
             && let Some(cause) = cause_of(innermost)
         {
             innermost = cause;
-        }
-
-        if let Some(proxy) = error.proxy_url() {
-            let proxy = proxy.origin().ascii_serialization();
-            let cause = format!(
-                "the proxy {proxy} failed: {innermost}. Check the proxy variables, such as NO_PROXY"
-            );
-            return Self::Network { address, cause };
         }
 
         let cause = innermost.to_string();

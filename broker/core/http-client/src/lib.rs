@@ -13,10 +13,11 @@ use bytes::{Buf, BufMut, Bytes};
 use futures_util::future::BoxFuture;
 use futures_util::stream;
 use http_body_util::{BodyExt, StreamBody};
-use hyper::Request;
 use hyper::body::{Body, Frame};
 use hyper::header::{CONTENT_LENGTH, HeaderMap, RETRY_AFTER};
 use hyper::http::response::Parts;
+use hyper::{Request, Uri};
+use hyper_util::client::proxy::matcher::Matcher;
 use raftline_security::resolver::Resolver;
 use raftline_security::rustls::ClientConfig;
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
@@ -30,16 +31,16 @@ use tokio::time::timeout;
 /// An HTTP/1.1 client, with a pool of idle connections.
 #[derive(Debug)]
 pub struct Client {
-    /// Uses the proxy that the environment names, if any.
-    remote: reqwest::Client,
-    /// For the addresses that mean another machine to a proxy.
-    local: reqwest::Client,
+    direct: reqwest::Client,
+    proxied: reqwest::Client,
+    /// The rules by which `proxied` chooses its proxy. reqwest does not report its choice.
+    proxies: Matcher,
 }
 
 /// A response with an unread body.
 pub struct Response {
     pub head: Parts,
-    /// The server's `HOST:PORT`.
+    /// The server's `HOST:PORT`, followed by the proxy's if there is one.
     pub address: String,
     body: reqwest::Body,
     silence_max: Duration,
@@ -62,8 +63,9 @@ impl Client {
         };
 
         Self {
-            remote: build(reqwest::Client::builder()),
-            local: build(reqwest::Client::builder().no_proxy()),
+            direct: build(reqwest::Client::builder().no_proxy()),
+            proxied: build(reqwest::Client::builder()),
+            proxies: Matcher::from_env(),
         }
     }
 
@@ -102,6 +104,7 @@ impl Client {
                 request.headers_mut().insert(CONTENT_LENGTH, length.into());
             }
 
+            let proxy = self.proxy_for(request.uri());
             let progress = Arc::new(Notify::new());
             let request = request.map(|parts| upload(parts, Arc::clone(&progress)));
             let request = reqwest::Request::try_from(request).map_err(|_| Error::Url)?;
@@ -109,11 +112,12 @@ impl Client {
             let url = request.url();
             let host = url.host_str().ok_or(Error::Url)?;
             let port = url.port_or_known_default().ok_or(Error::Url)?;
-            let address = format!("{host}:{port}");
-            let client = if is_loopback(host) || is_link_local(host) {
-                &self.local
-            } else {
-                &self.remote
+            let (client, address) = match proxy {
+                None => (&self.direct, format!("{host}:{port}")),
+                Some(proxy) => (
+                    &self.proxied,
+                    format!("{host}:{port} through the proxy {proxy}"),
+                ),
             };
 
             let response = tokio::select! {
@@ -129,6 +133,17 @@ impl Client {
                 silence_max,
             })
         })
+    }
+
+    /// Returns the address of a URL's proxy, without its login. To a proxy, a loopback or link-local address would mean
+    /// another machine.
+    fn proxy_for(&self, url: &Uri) -> Option<String> {
+        let host = url.host()?.to_ascii_lowercase();
+        if is_loopback(&host) || is_link_local(&host) {
+            return None;
+        }
+
+        Some(self.proxies.intercept(url)?.uri().authority()?.to_string())
     }
 }
 

@@ -1,7 +1,8 @@
 //! Requests to a scripted server on loopback.
 
-use crate::{Client, Error, Response, is_link_local, is_loopback};
+use crate::{Client, Error, Response};
 use hyper::Request;
+use hyper_util::client::proxy::matcher::Matcher;
 use raftline_security::tls;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -40,17 +41,32 @@ async fn accept_and_answer(server: &TcpListener, response: &str) -> TcpStream {
 }
 
 #[test]
-fn loopback_and_link_local_hosts_are_recognised() {
-    for (host, is_local) in [
-        ("localhost", true),
-        ("127.0.0.2", true),
-        ("[::1]", true),
-        ("169.254.0.1", true),
-        ("[fe80::1]", true),
+fn local_addresses_and_exceptions_have_no_proxy() {
+    let proxies = Matcher::builder()
+        .all("http://ann:secret@proxy.invalid:3128")
+        .no(".corp.invalid,10.0.0.0/8");
+    let client = Client {
+        proxies: proxies.build_lossy(),
+        ..client()
+    };
+
+    for (host, is_proxied) in [
+        ("LOCALHOST", false),
+        ("127.0.0.2", false),
+        ("[::1]", false),
+        ("169.254.0.1", false),
+        ("[fe80::1]", false),
+        ("a.corp.invalid", false),
         ("10.0.0.1", false),
-        ("localhost.test", false),
+        ("192.0.2.1", true),
+        ("localhost.invalid", true),
     ] {
-        assert_eq!(is_loopback(host) || is_link_local(host), is_local, "{host}");
+        let proxy = client.proxy_for(&format!("https://{host}/").parse().unwrap());
+        assert_eq!(
+            proxy.as_deref(),
+            is_proxied.then_some("proxy.invalid:3128"),
+            "{host}"
+        );
     }
 }
 

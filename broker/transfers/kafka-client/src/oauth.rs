@@ -50,14 +50,14 @@ impl TokenClient {
         }
 
         let authority = url.authority().map_or("", |authority| authority.as_str());
-        let server = format!("the token server {}", excerpt(authority));
+        let server = server_name(authority);
 
         Self {
             url,
             server,
             client_login,
             form,
-            http: Client::new(tls, TOKEN_TIMEOUT),
+            http: Client::new(tls, TOKEN_TIMEOUT / 2),
             cache: Mutex::default(),
         }
     }
@@ -128,16 +128,16 @@ impl TokenClient {
 
     fn transport_error(&self, error: &HttpError) -> ClientError {
         match error {
-            HttpError::Network { cause, .. } => ClientError::Unreachable {
-                address: self.server.clone(),
+            HttpError::Network { address, cause } => ClientError::Unreachable {
+                address: server_name(address),
                 cause: excerpt(cause),
             },
-            HttpError::Tls { cause, .. } => ClientError::Tls {
-                address: self.server.clone(),
+            HttpError::Tls { address, cause } => ClientError::Tls {
+                address: server_name(address),
                 cause: excerpt(cause),
             },
-            HttpError::Timeout { .. } => ClientError::Timeout {
-                address: self.server.clone(),
+            HttpError::Timeout { address } => ClientError::Timeout {
+                address: server_name(address),
             },
             HttpError::Url | HttpError::Oversized { .. } => {
                 self.refusal(format!("{error}. {CHECK_URL}"))
@@ -175,6 +175,10 @@ impl TokenClient {
             cause,
         }
     }
+}
+
+fn server_name(address: &str) -> String {
+    format!("the token server {}", excerpt(address))
 }
 
 /// Returns `null` for a body that is not JSON.

@@ -9,7 +9,8 @@ use raftline_security::rustls::ClientConfig;
 
 /// Downloads `url` and returns the response body. The caller must apply a timeout.
 pub(super) async fn download(url: &str, tls: &ClientConfig) -> anyhow::Result<Bytes> {
-    let client = Client::new(tls, JWKS_FETCH_TIMEOUT);
+    // This ends before the caller's timeout, so that the error names the server and the proxy.
+    let client = Client::new(tls, JWKS_FETCH_TIMEOUT / 2);
     let mut url: Url = url.parse()?;
 
     for _ in 0..=JWKS_REDIRECTS_MAX {
