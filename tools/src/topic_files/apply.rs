@@ -24,6 +24,7 @@ use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::discriminant;
 use std::path::PathBuf;
+use std::time::Duration;
 
 /// The options of `raftline apply`.
 #[derive(Debug, Args)]
@@ -109,10 +110,25 @@ pub async fn run(common: &GlobalOptions, args: ApplyArgs) -> anyhow::Result<()> 
     )
 }
 
+/// Waits until a cluster that has just started has registered a broker. After `patience`, the plan reports the problem.
+async fn wait_for_a_broker(admin: &Admin, patience: Duration) -> anyhow::Result<()> {
+    let waiting = async {
+        while admin.cluster(Vec::new()).await?.brokers.is_empty() {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+        Ok(())
+    };
+
+    tokio::time::timeout(patience, waiting)
+        .await
+        .unwrap_or(Ok(()))
+}
+
 /// Reads the files, and returns the changes that have passed every check and that the flags allow.
 async fn prepare(common: &GlobalOptions, args: &ApplyArgs) -> anyhow::Result<(Admin, Vec<Change>)> {
     let desired = files::read(&args.files, args.format)?;
     let admin = common.client().await?.admin();
+    wait_for_a_broker(&admin, common.timeout()).await?;
     let cluster = ClusterState::fetch(&admin, &desired).await?;
 
     let Plan {

@@ -34,6 +34,17 @@ fn export(broker: &Broker) -> Value {
 }
 
 #[test]
+fn a_file_applies_as_soon_as_a_new_broker_listens() {
+    let mut broker = Broker::unstarted();
+    broker.start_no_wait(&[]);
+    raftline_wait::eventually("the broker to listen", || {
+        std::net::TcpStream::connect(&broker.address)
+    });
+
+    assert_eq!(apply(&broker, &[], "topics: [{name: first}]").len(), 1);
+}
+
+#[test]
 fn every_format_applies_once_and_is_exported_again() {
     let mut broker = Broker::start_with(&[ACLS]);
     let empty = export(&broker);

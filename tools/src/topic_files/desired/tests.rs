@@ -104,6 +104,7 @@ fn a_wrong_topic_is_reported_with_its_line() {
     for (rest, cause) in [
         ("  partition: 1", "unknown key"),
         ("  name: b", "duplicate mapping key `name`"),
+        ("  config: {<<: {}, <<: {}}", "duplicate mapping key `<<`"),
         ("- name: a", "also at f:2"),
         ("- name: a b", "not a valid topic name"),
         ("- name: __consumer_offsets", "internal"),

@@ -1,4 +1,4 @@
-//! Reads YAML. The library resolves anchors, aliases and merge keys, and rejects duplicate keys.
+//! Reads YAML. The library resolves anchors and aliases, and rejects duplicate keys.
 
 use super::{Content, Node, Place};
 use crate::topic_files::limits::{COPIED_BYTES_MAX, COPIED_VALUES_MAX, DEPTH_MAX, FILE_BYTES_MAX};
@@ -6,8 +6,8 @@ use raftline_text::pasted_character_hint;
 use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 use serde_saphyr::budget::BudgetBreach;
 use serde_saphyr::{
-    Error as YamlError, Location, MessageFormatter as _, NonFiniteFloatPolicy, Spanned,
-    UserMessageFormatter,
+    Error as YamlError, Location, MergeKeyPolicy, MessageFormatter as _, NonFiniteFloatPolicy,
+    Spanned, UserMessageFormatter,
 };
 use std::collections::BTreeMap;
 use std::fmt;
@@ -18,6 +18,8 @@ pub(in crate::topic_files) fn read(file: &Arc<str>, text: &str) -> anyhow::Resul
     // The file's size bounds the counts that are lifted here. Aliases have limits of their own.
     let options = serde_saphyr::options! {
         with_snippet: false,
+        // The library would accept a mapping with two merge keys, which other parsers merge in the opposite order.
+        merge_keys: MergeKeyPolicy::AsOrdinary,
         reject_unsupported_tags: true,
         alias_limits: serde_saphyr::alias_limits! { max_total_replayed_events: COPIED_VALUES_MAX },
         non_finite_float_policy: NonFiniteFloatPolicy::PassThrough,
@@ -31,7 +33,6 @@ pub(in crate::topic_files) fn read(file: &Arc<str>, text: &str) -> anyhow::Resul
             max_nodes: usize::MAX,
             max_aliases: usize::MAX,
             max_anchors: usize::MAX,
-            max_merge_keys: usize::MAX,
             enforce_alias_anchor_ratio: false,
         },
     };
@@ -42,7 +43,7 @@ pub(in crate::topic_files) fn read(file: &Arc<str>, text: &str) -> anyhow::Resul
     let nodes = documents
         .into_iter()
         .map(|document: Spanned<Yaml>| node(file, text, document.referenced, document));
-    Ok(nodes.collect())
+    nodes.collect()
 }
 
 /// A YAML value, with the location of each part.
@@ -55,7 +56,12 @@ enum Yaml {
     Mapping(Vec<(Spanned<String>, Spanned<Self>)>),
 }
 
-fn node(file: &Arc<str>, text: &str, location: Location, value: Spanned<Yaml>) -> Node {
+fn node(
+    file: &Arc<str>,
+    text: &str,
+    location: Location,
+    value: Spanned<Yaml>,
+) -> anyhow::Result<Node> {
     let content = match value.value {
         Yaml::Null => Content::Null,
         Yaml::Text(text) => Content::Text(text),
@@ -64,21 +70,37 @@ fn node(file: &Arc<str>, text: &str, location: Location, value: Spanned<Yaml>) -
             let items = items
                 .into_iter()
                 .map(|item| node(file, text, item.referenced, item));
-            Content::List(items.collect())
+            Content::List(items.collect::<anyhow::Result<_>>()?)
         }
         Yaml::Mapping(pairs) => {
             let mut entries = BTreeMap::new();
             for (key, value) in pairs {
-                entries.insert(key.value, node(file, text, key.defined, value));
+                entries.insert(key.value, node(file, text, key.defined, value)?);
             }
+            merge(&mut entries)?;
             Content::Mapping(entries)
         }
     };
 
-    Node {
+    Ok(Node {
         place: place_of(file, location),
         content,
+    })
+}
+
+/// Resolves a merge key. A mapping's own keys override merged ones, and an earlier merged mapping overrides a later one.
+fn merge(entries: &mut BTreeMap<String, Node>) -> anyhow::Result<()> {
+    let Some(merged) = entries.remove("<<") else {
+        return Ok(());
+    };
+
+    for source in merged.list().unwrap_or(std::slice::from_ref(&merged)) {
+        for (key, value) in source.mapping()? {
+            entries.entry(key.clone()).or_insert_with(|| value.clone());
+        }
     }
+
+    Ok(())
 }
 
 fn spelling(text: &str, location: Location) -> Option<&str> {
