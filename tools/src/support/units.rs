@@ -141,7 +141,8 @@ fn check_spelling(name: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-const DURATION: &str = "a duration such as 500ms, 30s, 15m, 1h30m or 7d";
+const DURATION: &str =
+    "a duration such as 500ms, 30s, 15m, 1h30m or 7d (largest unit first, whole days)";
 
 const EXPECTED_SIZE: &str = "expected a number of bytes, or a size such as 64KiB, 1GiB (powers of 1024) or 1GB (powers of 1000)";
 

@@ -142,7 +142,7 @@ fn lines_lose_their_byte_order_mark_and_other_surprises_are_reported() {
 
     produce("unmarked", &utf16("a:b")[2..]).says(0, &["line 1", "UTF-16", "--binary"]);
     assert_eq!(stored("unmarked"), "a\0=\0b\0(3)");
-    produce("wide", &utf16("東京:大阪\n")).says(1, &["UTF-16", "--binary"]);
+    produce("wide", &utf16("Привет\n")).says(1, &["UTF-16", "--binary"]);
     produce("framed", b"\xfe\xfe\0\x01:\0\x02\n").says(0, &["is sent unchanged"]);
 
     produce("binary -Z --binary", "\u{feff}ann:\r\n".as_bytes()).ok();

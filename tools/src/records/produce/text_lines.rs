@@ -42,6 +42,12 @@ impl<R: Read> TextLines<R> {
 
     fn check(&mut self, mut line: Bytes) -> io::Result<Bytes> {
         let is_json = self.content == LineContent::Json;
+        if self.number == 1 && !is_json && text::has_utf16_mark(&line) {
+            return Err(invalid(
+                "the input has the byte order mark of UTF-16: save it as UTF-8, or add --binary to send its bytes unchanged",
+            ));
+        }
+
         if self.number == 1 && line.contains(&0) {
             self.check_line_with_nul(&line)?;
         }
@@ -91,9 +97,6 @@ impl<R: Read> TextLines<R> {
                 "the line ends in NUL, as in UTF-16 without a byte order mark: save the input as UTF-8",
             )),
             LineContent::Json => Ok(()),
-            LineContent::Record if text::has_utf16_mark(line) => Err(invalid(
-                "the input has the byte order mark of UTF-16: save it as UTF-8, or add --binary to send its bytes unchanged",
-            )),
             LineContent::Record => {
                 self.has_warned_of_encoding = true;
                 self.warn(

@@ -87,6 +87,13 @@ impl Connection {
 }
 
 fn explain(error: RedisError) -> anyhow::Error {
+    if error.is_connection_dropped() {
+        return failure!(
+            Code::Unreachable,
+            "it closed the connection. Check that it is running, and --source-tls"
+        );
+    }
+
     let answers = error.into_server_errors();
     let Some((_, answer)) = answers.as_deref().and_then(<[_]>::first) else {
         return anyhow!(MALFORMED);
