@@ -170,6 +170,24 @@ pub struct LinkOverview {
     #[prost(uint32, tag = "11")]
     #[cfg_attr(feature = "json", serde(rename = "problem_count"))]
     pub problems: u32,
+    /// The partitions that lag and have never been complete. `lag_ms` excludes them.
+    #[prost(uint32, tag = "12")]
+    pub unsynced_partitions: u32,
+    /// Unset while there is nothing to judge.
+    #[prost(message, optional, tag = "13")]
+    pub verdict: ::core::option::Option<LinkVerdict>,
+}
+/// A judgement of a link's progress, for people.
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LinkVerdict {
+    /// "good", "info", "warn" or "bad". An incomplete copy is never good.
+    #[prost(string, tag = "1")]
+    pub tone: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub title: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub detail: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DescribeLinkRequest {

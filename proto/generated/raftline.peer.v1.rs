@@ -35,6 +35,9 @@ pub struct TransactionCall {
     /// An unused producer id, if the coordinator has asked for one.
     #[prost(uint64, optional, tag = "3")]
     pub spare_producer_id: ::core::option::Option<u64>,
+    /// For `abort`, the start of the only transaction to abort, in milliseconds since 1970. Brokers of 0.4.0 ignore it.
+    #[prost(int64, optional, tag = "13")]
+    pub aborted_start: ::core::option::Option<i64>,
     #[prost(
         oneof = "transaction_call::Operation",
         tags = "4, 5, 6, 7, 8, 9, 10, 11, 12"

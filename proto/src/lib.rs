@@ -100,6 +100,29 @@ pub mod balancer_api {
         include_bytes!("../generated/raftline.balancer.v1.binpb");
 }
 
+/// The API for plans and judgements, generated from `proto/management.proto`.
+#[cfg(feature = "grpc")]
+#[allow(clippy::pedantic, clippy::all)]
+pub mod management {
+    include!("../generated/raftline.management.v1.rs");
+
+    /// The Protobuf descriptors of this API, for gRPC reflection. They refer to those of [`crate::api`].
+    pub const FILE_DESCRIPTOR_SET: &[u8] =
+        include_bytes!("../generated/raftline.management.v1.binpb");
+
+    /// The most changes in one request.
+    pub const CHANGES_MAX: usize = 1000;
+
+    impl From<change::Kind> for Change {
+        fn from(kind: change::Kind) -> Self {
+            Self {
+                kind: Some(kind),
+                ..Self::default()
+            }
+        }
+    }
+}
+
 /// The API for cluster links, generated from `proto/links.proto`.
 #[cfg(feature = "grpc")]
 #[allow(clippy::pedantic, clippy::all)]

@@ -1,10 +1,13 @@
 //! Converts the broker's typed errors into gRPC errors: a code for programs, and a message that gives the outcome, the
 //! cause and the next step.
 
+pub mod groups;
+
 use raftline_coordinators::transactions::types::TransactionError;
 use raftline_proto::api::{self, Error, ErrorCode};
 use raftline_proto::batch::BatchError;
 use raftline_proto::ids::{GroupId, NodeId};
+use raftline_proto::management;
 use raftline_proto::queues;
 use raftline_services::admission::logins::LoginError;
 use raftline_services::admission::permissions::Denial;
@@ -72,6 +75,7 @@ refusable! {
     ListTableBindingsReply ListTransactionsReply ListUsersReply LogLevelReply ProduceAtReply RegisterSchemaReply
     TestAclReply TraceProduceReply TransactionReply
 }
+refusable!(management: ChangesReply CheckTimestampReply DescribeLagReply);
 refusable!(queues: DescribeGroupConfigsReply DescribeShareGroupReply ListShareGroupsReply ShareGroupHeartbeatReply);
 
 /// Converts an ACL denial to the value for a reply's `error` field.

@@ -6,7 +6,8 @@
 //! | purpose | modules |
 //! | --- | --- |
 //! | Calls | [`mod@operations`], [`table`], `dispatch`, [`permissions`], [`api_errors`] |
-//! | Monitoring | [`findings`], [`health`], [`inspection`], [`metrics`] |
+//! | Plans of changes | [`changes`] |
+//! | Monitoring | [`findings`], [`health`], [`inspection`], [`lag`], [`metrics`], [`offsets`] |
 //! | Checks before data is deleted | `copy_checks`, `disk_loss_check`, `recovery_checks`, `clock_trust` |
 //! | Blocking work | `blocking` |
 //! | Moving data | `backups`, `topic_restores`, `balancer`, [`links`] |
@@ -16,6 +17,7 @@ pub mod api_errors;
 mod backups;
 mod balancer;
 pub mod blocking;
+pub mod changes;
 mod clock_trust;
 mod copy_checks;
 mod disk_loss_check;
@@ -24,9 +26,11 @@ mod error;
 pub mod findings;
 pub mod health;
 pub mod inspection;
+pub mod lag;
 mod limits;
 pub mod links;
 pub mod metrics;
+pub mod offsets;
 pub mod operations;
 pub mod permissions;
 mod recovery_checks;

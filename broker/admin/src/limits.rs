@@ -41,3 +41,12 @@ pub(crate) const STATUS_BYTES_MAX: usize = 2048;
 
 /// Kafka's limit. A longer name is not forwarded to the controller.
 pub(crate) const TOPIC_NAME_BYTES_MAX: usize = 249;
+
+/// The most partitions whose offsets one request may plan to change.
+pub(crate) const PLANNED_PARTITIONS_MAX: usize = 100_000;
+
+/// The time that one request may spend on counting the records that its changes would delete.
+pub(crate) const COUNTING_TIME_MAX: Duration = Duration::from_secs(3);
+
+/// How long a plan waits for the leaders' offsets. The client repeats a request that fails after this time.
+pub(crate) const OFFSETS_WAIT: Duration = Duration::from_secs(5);

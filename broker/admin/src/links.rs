@@ -2,6 +2,7 @@
 
 pub mod report;
 pub mod status;
+mod verdict;
 pub mod warnings;
 
 use crate::OperationError;
@@ -85,6 +86,7 @@ pub trait LinkOperations: Send + Sync {
 pub struct Links {
     pub progress: LinkProgress,
     pub reports: LinkReports,
+    pub(crate) trends: verdict::LinkTrends,
     /// A weak reference, because the implementation owns the broker.
     operations: OnceLock<Weak<dyn LinkOperations>>,
 }

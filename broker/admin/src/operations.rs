@@ -8,6 +8,7 @@ pub mod cluster;
 mod controller;
 mod diagnostics;
 pub mod links;
+pub mod management;
 mod status;
 
 pub use status::open_transaction;
@@ -17,10 +18,16 @@ use serde_json::Value;
 
 /// Returns all rows.
 pub fn rows() -> impl Iterator<Item = &'static Row> {
-    [backups::ROWS, balancer::ROWS, cluster::ROWS, links::ROWS]
-        .into_iter()
-        .flatten()
-        .copied()
+    [
+        backups::ROWS,
+        balancer::ROWS,
+        cluster::ROWS,
+        links::ROWS,
+        management::ROWS,
+    ]
+    .into_iter()
+    .flatten()
+    .copied()
 }
 
 /// Describes an audit event that concerns the whole cluster.

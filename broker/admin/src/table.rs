@@ -214,7 +214,7 @@ macro_rules! operations {
                     $(fn filter(&self) -> Option<table::ResponseFilter> {
                         Some(|call, message| {
                             let mut response: pb::$response = table::decode(message)?;
-                            $filter(call, &mut response);
+                            ($filter)(call, &mut response);
                             Ok(table::encode(&response))
                         })
                     })?

@@ -64,7 +64,7 @@ impl TopicRestores {
             }
             let earlier = plan.earlier_topic.map(|hint| format!(". Note that {hint}"));
             return Err(OperationError::Exists(format!(
-                "topic {name} exists, and a restore never overwrites a topic. Choose another name with --as{}",
+                "topic {name} exists, and a restore never overwrites a topic. Choose another name (`--as` in the CLI){}",
                 earlier.unwrap_or_default()
             )));
         }
@@ -72,7 +72,7 @@ impl TopicRestores {
         if let Some(deletion) = image.topic_changes.pending(&name) {
             let pending = pending_error(&image, &self.broker.view.conditions(), deletion);
             return Err(OperationError::Exists(format!(
-                "{pending}. Until then, restore the topic under another name with --as"
+                "{pending}. Until then, restore the topic under another name (`--as` in the CLI)"
             )));
         }
 

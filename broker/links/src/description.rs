@@ -141,6 +141,9 @@ fn overview(
             overview.retrying_partitions +=
                 u32::from(partition.state() == PartitionState::Retrying);
             overview.unknown_partitions += u32::from(partition.source_end.is_none());
+            overview.unsynced_partitions += u32::from(
+                partition.lag_ms.is_none() && partition.source_end > Some(partition.copied_end),
+            );
         }
     }
 

@@ -393,7 +393,16 @@ impl Cluster {
     /// Returns the error with which the controller would reject the command.
     pub fn validate(&self, command: &ControllerCommand) -> Result<(), Refused> {
         self.check_brokers_are_up(command)?;
+        Ok(self.dry_run(command)?)
+    }
+
+    /// Works like [`Self::validate`], but does not check that the brokers of an explicit assignment are up.
+    ///
+    /// # Errors
+    /// Returns the controller's own error.
+    pub fn dry_run(&self, command: &ControllerCommand) -> Result<(), ControllerError> {
         self.check_bucket(command)?;
+
         let mut alive = self.view.alive();
         alive.insert(self.identity.node());
 
@@ -416,7 +425,7 @@ impl Cluster {
         };
 
         let command = self.with_options(command.clone())?;
-        plan(situation, &command).map(drop).map_err(Refused::from)
+        plan(situation, &command).map(drop)
     }
 
     /// Builds the command that creates a topic. Zero partitions or replicas select the default.

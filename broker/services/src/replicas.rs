@@ -7,7 +7,6 @@ pub mod followers;
 
 use super::forward::Forwarder;
 use super::local_node::LocalNode;
-use crate::limits;
 use raftline_engine::threads::handle::Busy;
 use raftline_engine::threads::handle::Shards;
 use raftline_engine::view::NodeView;
@@ -17,7 +16,7 @@ use raftline_identity::Identity;
 use raftline_proto::ids::{GroupId, Index, NodeId, Offset};
 use raftline_proto::metadata::PartitionRecord;
 use raftline_shard::types::{Event, ReplicaDescription};
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;
@@ -218,44 +217,6 @@ impl ReplicaQueries {
                 ends.push((found.group, found.high_watermark));
             }
         }
-        ends
-    }
-
-    /// Returns the high watermarks of partitions on any broker, omitting those that are not reported in time.
-    pub async fn ends(&self, partitions: HashSet<GroupId>) -> HashMap<GroupId, Offset> {
-        let mut ends: HashMap<GroupId, Offset> = self
-            .ends_here(partitions.iter().copied())
-            .await
-            .into_iter()
-            .collect();
-        let mut elsewhere: BTreeMap<NodeId, Vec<GroupId>> = BTreeMap::new();
-
-        for partition in partitions
-            .into_iter()
-            .filter(|partition| !ends.contains_key(partition))
-        {
-            let leader = self.view.leader(partition).and_then(|known| known.leader);
-            if let Some(leader) = leader.filter(|leader| self.view.is_alive(*leader)) {
-                elsewhere.entry(leader).or_default().push(partition);
-            }
-        }
-
-        for (node, partitions) in elsewhere {
-            let asked = async {
-                self.forwarder
-                    .connection(node)
-                    .await
-                    .ok()?
-                    .read_ends(&partitions)
-                    .await
-                    .ok()
-            };
-
-            if let Ok(Some(told)) = tokio::time::timeout(limits::ENDS_WAIT, asked).await {
-                ends.extend(told);
-            }
-        }
-
         ends
     }
 }

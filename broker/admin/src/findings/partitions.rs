@@ -7,6 +7,7 @@ use super::state::ClusterState;
 use super::wording::{self, abbreviate};
 use raftline_collections::{CollectOrdered, Order};
 use raftline_proto::api::PartitionInfo;
+use raftline_shard::controller::internal_topics::is_internal;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::fmt;
 
@@ -191,7 +192,16 @@ fn problem_of(places: &[Place<'_>], code: FindingCode, message: String) -> Findi
 }
 
 fn partitions(state: &ClusterState) -> impl Iterator<Item = (Place<'_>, &PartitionInfo)> {
-    state.metadata.topics.iter().flat_map(|topic| {
+    // A message names only the first few, and users look for their own topics.
+    let topics = |internal| {
+        state
+            .metadata
+            .topics
+            .iter()
+            .filter(move |topic| is_internal(&topic.name) == internal)
+    };
+
+    topics(false).chain(topics(true)).flat_map(|topic| {
         let partitions = topic.partitions.iter();
         partitions.map(move |it| (Place(&topic.name, it.partition), it))
     })

@@ -2,6 +2,27 @@
 
 use raftline_config::units::format_millis;
 
+/// Formats a count with thousands separators.
+pub fn count(count: u64) -> String {
+    let digits = count.to_string();
+    let mut text = String::new();
+    for (position, digit) in digits.chars().enumerate() {
+        if position > 0 && (digits.len() - position).is_multiple_of(3) {
+            text.push(',');
+        }
+        text.push(digit);
+    }
+    text
+}
+
+/// Formats a number with its noun, such as `1 topic` or `1,200 topics`.
+pub fn counted(number: impl TryInto<u64>, noun: &str) -> String {
+    match number.try_into().unwrap_or(u64::MAX) {
+        1 => format!("1 {noun}"),
+        number => format!("{} {noun}s", count(number)),
+    }
+}
+
 /// The maximum number of partitions that one message names.
 const PARTITIONS_NAMED_MAX: usize = 3;
 

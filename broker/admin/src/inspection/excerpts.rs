@@ -3,6 +3,7 @@
 use super::Inspection;
 use crate::limits::{BROWSED_BYTES, EXCERPTS_MAX, RECORD_BYTES_GUESS};
 use bytes::Bytes;
+use futures_util::{StreamExt, stream};
 use raftline_proto::batch::BatchHeader;
 use raftline_proto::ids::{GroupId, Offset};
 use raftline_proto::time::Timestamp;
@@ -97,13 +98,20 @@ impl Inspection {
                 .await;
             let ends = self.broker.partitions.peek_offsets(&groups, end).await;
 
+            // The lookup of a time may read from the bucket.
+            let mut lookups = Vec::new();
             for ((&(group, from), start), end) in some.iter().zip(starts).zip(ends) {
-                let offsets = async {
+                lookups.push(async move {
                     self.narrowed(GroupId(group), number(start?)..number(end?), from)
                         .await
-                };
-                found.push(offsets.await.ok());
+                });
             }
+
+            let results: Vec<_> = stream::iter(lookups)
+                .buffered(LOOKUPS_AT_ONCE)
+                .collect()
+                .await;
+            found.extend(results.into_iter().map(Result::ok));
         }
 
         found
@@ -195,3 +203,5 @@ const fn number(found: FoundOffset) -> u64 {
 fn size(batches: &[Bytes]) -> u64 {
     batches.iter().map(|batch| batch.len() as u64).sum()
 }
+
+const LOOKUPS_AT_ONCE: usize = 16;

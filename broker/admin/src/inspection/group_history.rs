@@ -39,6 +39,7 @@ impl GroupHistories {
                 time,
                 lag: measured.lag,
                 committed: measured.committed,
+                uncommitted: measured.uncommitted,
             });
         }
     }
@@ -51,7 +52,7 @@ impl GroupHistories {
 
         // A group that has lost its offsets, such as with a deleted topic, stays listed but gets no more samples.
         let is_lagging = |sample: &GroupSample| {
-            sample.lag > 0 && self.time - sample.time <= SAMPLE_AGE_MAX_SECONDS
+            sample.lag + sample.uncommitted > 0 && self.time - sample.time <= SAMPLE_AGE_MAX_SECONDS
         };
 
         let mut lagging = Vec::new();
@@ -95,6 +96,8 @@ mod tests {
 
     fn measured(group: &str, lag: u64) -> GroupLag<'_> {
         GroupLag {
+            uncommitted: 0,
+            deleted: 0,
             group,
             lag,
             committed: 7,

@@ -52,7 +52,6 @@ impl Inspection {
     /// Takes a sample at the end of every interval, until the task is aborted.
     pub(crate) async fn record_history(self: Arc<Self>) {
         let groups = &self.broker.groups;
-        let replicas = &self.broker.replicas;
         let mut before = self.read_counters();
         let mut disk_bytes = 0;
         let mut measure_from = Monotonic::ZERO;
@@ -81,7 +80,7 @@ impl Inspection {
                 .await;
 
             here.groups.truncate(GROUPS_MAX);
-            let lags = lags(&self.broker.view, groups, replicas, &here.groups).await;
+            let lags = lags(&self.broker, &here.groups).await;
 
             if now.at >= measure_from {
                 let (log_count, bytes) = self.measure_logs().await;

@@ -237,6 +237,7 @@ fn overview(broker: &Broker, nodes: Statuses, mut reports: Reports) -> ClusterOv
             kafka: info.kafka_listeners,
             rack: info.rack,
             cordoned: info.cordoned,
+            drained: image.balancer.drained.contains(&NodeId(info.node)),
             leader_priority: info.leader_priority.unwrap_or_default(),
         });
     }

@@ -1,11 +1,18 @@
-//! Reports the size, record count and rate of the partitions that this broker leads, by topic.
+//! Measures the size, record count and rate of topics, and the keys of tables.
 
 use super::Inspection;
 use raftline_collections::CollectOrdered;
 use raftline_executor::payload::OutReply;
 use raftline_proto::ids::GroupId;
+use raftline_proto::table::UsageRequest;
+use raftline_services::broker::Broker;
 use raftline_services::broker_liveness::PARTITIONS_AT_ONCE;
+use raftline_services::inquiry::Inquiry;
+use raftline_services::limits::INQUIRY_WAIT;
+use raftline_shard::image::TopicImage;
+use raftline_shard::topic_configs::tables::TableKind;
 use raftline_shard::types::Event;
+use raftline_tables::tables::{Operation as TableOperation, Outcome};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, HashMap};
 
@@ -75,4 +82,60 @@ impl Inspection {
             .map(|(name, total)| (name.to_owned(), total))
             .collect_map()
     }
+}
+
+/// Sums the usage that all brokers report, by topic. Measuring visits every partition.
+pub async fn of_cluster(broker: &Broker) -> BTreeMap<String, TopicUsage> {
+    let nodes: Vec<_> = broker.view.image().brokers.keys().copied().collect();
+    let answers = broker
+        .forwarder
+        .inquire_all::<BTreeMap<String, TopicUsage>>(nodes, &Inquiry::Usage)
+        .await;
+
+    let mut totals = BTreeMap::<String, TopicUsage>::new();
+    for (name, part) in answers.into_values().flatten().flatten() {
+        let total = totals.entry(name).or_default();
+        total.bytes += part.bytes;
+        total.remote_bytes += part.remote_bytes;
+        total.records += part.records;
+        total.rate += part.rate;
+    }
+
+    totals
+}
+
+/// Returns a table's number of keys and its size in bytes.
+pub async fn of_table(broker: &Broker, topic: &TopicImage) -> Option<(u64, u64)> {
+    let kind = TableKind::of(&topic.configs)?;
+    let mut keys = 0;
+    let mut bytes = 0;
+    for partition in &topic.partitions {
+        let deadline = broker.clock.after(INQUIRY_WAIT);
+        let part = if kind.is_redis() {
+            Box::pin(broker.tables.region_usage(partition, deadline))
+                .await
+                .map(|it| (it.keys, it.bytes))?
+        } else {
+            let request = TableOperation::Usage(UsageRequest {
+                linearizable: false,
+            });
+            let account = broker.budgets.responses.account(None);
+            let answer = Box::pin(broker.tables.ask(
+                partition.group,
+                request,
+                Some(deadline),
+                &account,
+            ))
+            .await;
+            let Ok(Outcome::Usage(it)) = answer.map(|answer| answer.outcome) else {
+                return None;
+            };
+            (it.keys, it.bytes)
+        };
+
+        keys += part.0;
+        bytes += part.1;
+    }
+
+    Some((keys, bytes))
 }

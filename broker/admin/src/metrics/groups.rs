@@ -2,15 +2,13 @@
 
 use super::Metrics;
 use super::collector::{OTHERS, SampleSet};
-use raftline_coordinators::consumer_groups::types::{
-    GroupListing, GroupRequest, GroupResponse, ListGroups, OffsetFetch,
-};
-use raftline_engine::view::NodeView;
+use crate::lag::{self, LogBounds};
+use raftline_coordinators::consumer_groups::types::{GroupListing, GroupResponse, ListGroups};
 use raftline_machines::machine::Freshness;
 use raftline_proto::ids::GroupId;
-use raftline_services::groups::GroupCoordinators;
+use raftline_proto::management::PartitionLag;
+use raftline_services::broker::Broker;
 use raftline_services::limits;
-use raftline_services::replicas::ReplicaQueries;
 use std::collections::HashSet;
 
 /// A consumer group's progress, summed over the partitions in which it has committed an offset.
@@ -18,6 +16,10 @@ pub(crate) struct GroupLag<'g> {
     pub(crate) group: &'g str,
     pub(crate) lag: u64,
     pub(crate) committed: u64,
+    /// The size of the other partitions of its topics.
+    pub(crate) uncommitted: u64,
+    /// The records that were deleted before the group read them.
+    pub(crate) deleted: u64,
     pub(crate) partitions: usize,
 }
 
@@ -44,97 +46,98 @@ impl Metrics {
 
         let members = others.iter().map(|group| u64::from(group.members)).sum();
         found.by("raftline_group_members", OTHERS, members);
-        for GroupLag { group, lag, .. } in self.lags(&busiest).await {
-            found.by("raftline_group_lag_records", group, lag);
+        for lag in lags(&self.broker, &busiest).await {
+            add_lags(found, lag.group, std::slice::from_ref(&lag));
         }
 
         if others.len() <= crate::limits::OTHER_LAGS_MAX {
-            let lags = self.lags(&others).await;
-            found.by(
-                "raftline_group_lag_records",
-                OTHERS,
-                lags.iter().map(|it| it.lag).sum(),
-            );
+            add_lags(found, OTHERS, &lags(&self.broker, &others).await);
         }
-    }
-
-    async fn lags<'g>(&self, groups: &'g [GroupListing]) -> Vec<GroupLag<'g>> {
-        lags(
-            &self.broker.view,
-            &self.broker.groups,
-            &self.broker.replicas,
-            groups,
-        )
-        .await
     }
 }
 
-/// Returns the lag of each consumer group that has committed offsets, if the end offsets of all its partitions are
-/// known.
-pub(crate) async fn lags<'g>(
-    view: &NodeView,
-    coordinators: &GroupCoordinators,
-    replicas: &ReplicaQueries,
-    groups: &'g [GroupListing],
-) -> Vec<GroupLag<'g>> {
-    let image = view.image();
-    let mut committed = Vec::new();
+/// Returns the lag of each group that this broker coordinates, if it has committed offsets and the leaders of all its
+/// partitions answer.
+pub(crate) async fn lags<'g>(broker: &Broker, groups: &'g [GroupListing]) -> Vec<GroupLag<'g>> {
+    let image = broker.view.image();
+    let mut names = Vec::new();
+    let mut measured = Vec::new();
     let mut asked = HashSet::new();
-    for group in groups {
-        let fetch = OffsetFetch {
-            group: group.group.clone(),
-            member_id: None,
-            member_epoch: -1,
-            partitions: None,
-            require_stable: false,
-        };
-        let answer = coordinators
-            .ask_with(Freshness::Local, GroupRequest::OffsetFetch(fetch))
-            .await;
 
-        let Ok(GroupResponse::Offsets(offsets)) = answer else {
+    for group in groups {
+        let request = lag::offsets_request(&group.group);
+        let Ok(GroupResponse::Offsets(offsets)) =
+            broker.groups.ask_with(Freshness::Local, request).await
+        else {
             continue;
         };
 
-        let offsets = offsets.into_iter().filter_map(|offset| {
-            // Skip the offsets of deleted topics.
-            let topic = image.topics.named(&offset.topic_partition.topic)?;
-            let record = topic
-                .partitions
-                .get(usize::try_from(offset.topic_partition.partition).ok()?)?;
-            Some((record.group, u64::try_from(offset.offset).ok()?))
-        });
-        let offsets: Vec<(GroupId, u64)> = offsets.collect();
-        let more = offsets
-            .iter()
-            .filter(|(partition, _)| !asked.contains(partition))
-            .count();
+        let mut partitions = lag::partitions_of(&image, lag::commits_of(offsets), &[]);
+        let raft_groups = |partitions: &[PartitionLag]| -> Vec<GroupId> {
+            let records = partitions
+                .iter()
+                .filter_map(|partition| lag::record_of(&image, partition));
+            records
+                .map(|record| record.group)
+                .filter(|group| !asked.contains(group))
+                .collect()
+        };
 
-        if !offsets.is_empty() && asked.len() + more <= limits::ENDS_MAX {
-            asked.extend(offsets.iter().map(|(partition, _)| *partition));
-            committed.push((&*group.group, offsets));
+        // Near the limit, the partitions with a commit matter most.
+        if asked.len() + raft_groups(&partitions).len() > limits::ENDS_MAX {
+            partitions.retain(|partition| partition.committed_offset.is_some());
+        }
+
+        let more = raft_groups(&partitions);
+        if !partitions.is_empty() && asked.len() + more.len() <= limits::ENDS_MAX {
+            asked.extend(more);
+            names.push(&*group.group);
+            measured.push(partitions);
         }
     }
 
-    let ends = replicas.ends(asked).await;
-    let lag = |offsets: &[(GroupId, u64)]| -> Option<u64> {
-        let behind = offsets.iter().map(|(partition, offset)| {
-            ends.get(partition).map(|end| end.0.saturating_sub(*offset))
-        });
-        behind.sum()
-    };
+    lag::measure(broker, &mut measured, &mut LogBounds::new()).await;
 
     let mut lags = Vec::new();
-    for (group, offsets) in committed {
-        if let Some(lag) = lag(&offsets) {
-            lags.push(GroupLag {
-                group,
-                lag,
-                committed: offsets.iter().map(|it| it.1).fold(0, u64::saturating_add),
-                partitions: offsets.len(),
-            });
+    for (group, partitions) in names.into_iter().zip(measured) {
+        if partitions
+            .iter()
+            .any(|partition| partition.end_offset.is_none())
+        {
+            continue;
         }
+
+        let sum =
+            |of: fn(&PartitionLag) -> u64| partitions.iter().map(of).fold(0, u64::saturating_add);
+        lags.push(GroupLag {
+            group,
+            lag: sum(PartitionLag::lag),
+            committed: sum(PartitionLag::committed_offset),
+            uncommitted: sum(|partition| partition.uncommitted_records),
+            deleted: sum(|partition| partition.deleted_records),
+            partitions: partitions
+                .iter()
+                .filter(|partition| partition.committed_offset.is_some())
+                .count(),
+        });
     }
 
     lags
+}
+
+/// Adds the series of one group, or the shared ones of several.
+fn add_lags(found: &mut SampleSet, label: &str, lags: &[GroupLag<'_>]) {
+    let sum = |of: fn(&GroupLag<'_>) -> u64| lags.iter().map(of).sum();
+
+    found.by("raftline_group_lag_records", label, sum(|it| it.lag));
+    found.by(
+        "raftline_group_uncommitted_records",
+        label,
+        sum(|it| it.uncommitted),
+    );
+    found.by(
+        "raftline_group_deleted_unread_records",
+        label,
+        sum(|it| it.deleted),
+    );
 }

@@ -36,7 +36,7 @@ const fn key(
 }
 
 /// All metrics, in output order.
-pub(crate) const METRICS: [MetricKey; 145] = [
+pub(crate) const METRICS: [MetricKey; 147] = [
     key(
         "raftline_build_info",
         Gauge,
@@ -536,6 +536,19 @@ pub(crate) const METRICS: [MetricKey; 145] = [
         "Consumer lag of a group in records, summed over the partitions where it has a committed offset. Missing while \
          any such partition has no leader. Groups beyond the limit --metrics-series-max are summed in the series with \
          group=`(others)`, unless there are over 1,000 of them.",
+    ),
+    key(
+        "raftline_group_uncommitted_records",
+        Gauge,
+        &["group"],
+        "Records in the partitions of a group's topics where it has no committed offset. The lag does not count them, \
+         because a consumer may start anywhere there.",
+    ),
+    key(
+        "raftline_group_deleted_unread_records",
+        Gauge,
+        &["group"],
+        "Records that were deleted before a group read them: the distance from its committed offsets to the partitions' starts.",
     ),
     key(
         "raftline_schemas",

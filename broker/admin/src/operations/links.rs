@@ -21,9 +21,11 @@ crate::operations! {
         Alter, OnCluster(Alter), AnyBroker, |call, request| run(call, |links| links.update(request)),
         audit "contact-link-source" |request| source_contact(request.link.as_ref());
     ListLinks(ListLinksRequest) -> ListLinksResponse:
-        Describe, OnCluster(Describe), AnyBroker, |call, _| run(call, |links| links.list());
+        Describe, OnCluster(Describe), AnyBroker, |call, _| run(call, |links| links.list()),
+        filter |call, response: &mut pb::ListLinksResponse| judge(call, &mut response.links);
     DescribeLink(DescribeLinkRequest) -> DescribeLinkResponse:
-        Describe, OnCluster(Describe), AnyBroker, |call, request| run(call, |links| links.describe(request));
+        Describe, OnCluster(Describe), AnyBroker, |call, request| run(call, |links| links.describe(request)),
+        filter |call, response: &mut pb::DescribeLinkResponse| judge(call, response.link.as_mut_slice());
     PauseLink(PauseLinkRequest) -> PauseLinkResponse:
         Alter, OnCluster(Alter), AnyBroker, |call, request| run(call, |links| links.pause(request));
     ResumeLink(ResumeLinkRequest) -> ResumeLinkResponse:
@@ -89,4 +91,11 @@ fn source_contact(link: Option<&pb::LinkSpec>) -> AuditSubject {
     });
 
     Some((format!("link:{:.255}", link.name), details))
+}
+
+fn judge(call: Call<'_>, links: &mut [pb::LinkOverview]) {
+    let now_ms = call.broker.clock.monotonic().0 / 1000;
+    for link in links {
+        call.admin.links.trends.judge(link, now_ms);
+    }
 }

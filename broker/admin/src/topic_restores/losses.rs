@@ -1,13 +1,13 @@
-//! Keeps the records that a restore has skipped in the marks of its backup, so that any broker can report them.
+//! Keeps the records that a restore has skipped in the marks of the backups, so that any broker can report them.
 
 use super::{TopicRestores, plan};
 use crate::OperationError;
 use raftline_proto::links::TopicRestore;
 use raftline_services::inquiry::Inquiry;
 use raftline_services::inquiry::backups::BackupInquiry;
-use raftline_tiering::backup::BackupId;
-use raftline_tiering::backup::catalog::{Catalog, store_marks};
+use raftline_tiering::backup::catalog::{self, Catalog, store_marks};
 use raftline_tiering::backup::inspection::Findings;
+use raftline_tiering::backup::{Backup, BackupId};
 use raftline_tiering::folder::{ChunkSource, Folder};
 use raftline_tiering::inventory::Loss;
 
@@ -23,11 +23,26 @@ impl TopicRestores {
         self.verify_bucket().await?;
 
         let backups = Catalog::read(bucket, restore.cluster).await?.backups();
-        let listed = plan::find_backup(&backups, &restore.backup)?;
+        let restored = plan::find_backup(&backups, &restore.backup)?;
 
         let mut findings = Findings::default();
-        findings.add_losses(folder, vec![loss]);
-        store_marks(bucket, restore.cluster, (listed.id, listed.time), &findings).await?;
+        findings.add_losses(folder, vec![loss.clone()]);
+        store_marks(
+            bucket,
+            restore.cluster,
+            (restored.id, restored.time),
+            &findings,
+        )
+        .await?;
+
+        // Backups share their objects.
+        for listed in backups.iter().filter(|listed| listed.id != restored.id) {
+            if let Ok(backup) = catalog::load(bucket, listed).await
+                && needs(&backup, folder, &loss)
+            {
+                store_marks(bucket, restore.cluster, (listed.id, listed.time), &findings).await?;
+            }
+        }
 
         // This updates the controller's warnings. If it fails, the next backup or clean-up does.
         let nodes: Vec<_> = self.broker.view.image().brokers.keys().copied().collect();
@@ -74,4 +89,14 @@ impl TopicRestores {
 
         Ok(findings.describe(|_| Some(name.to_owned())))
     }
+}
+
+/// Returns whether a backup's cut overlaps the lost offsets.
+fn needs(backup: &Backup, folder: Folder, loss: &Loss) -> bool {
+    let partitions = backup
+        .topics
+        .get(&folder.topic)
+        .map(|topic| &topic.partitions);
+    let partition = partitions.and_then(|partitions| partitions.get(folder.partition.0 as usize));
+    partition.is_some_and(|it| loss.offsets.start < it.cut.end && it.cut.start < loss.offsets.end)
 }

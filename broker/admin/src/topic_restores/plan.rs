@@ -266,8 +266,8 @@ impl TopicRestores {
 /// Names the last backup of a deleted topic that had the same name as the one to restore.
 fn earlier_topic(name: &str, deleted: &(Backup, TopicId)) -> String {
     format!(
-        "an earlier topic named {} was deleted. Its last backup is {}, with {} offsets. To restore that topic, add \
-         --backup {1}",
+        "an earlier topic named {} was deleted. Its last backup is {}, with {} offsets. To restore that topic, \
+         choose that backup (`--backup {1}` in the CLI)",
         DisplayName(name),
         deleted.0.id,
         offset_count(deleted)
@@ -331,7 +331,7 @@ fn check_source(
 
     let incomplete = |name: &str| {
         OperationError::Invalid(format!(
-            "backup {} has only a part of {name}. Choose an earlier one with --backup",
+            "backup {} has only a part of {name}. Choose an earlier one (`--backup` in the CLI)",
             backup.id
         ))
     };

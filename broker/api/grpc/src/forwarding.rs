@@ -208,6 +208,7 @@ impl Forwarding for ForwardingService {
         Ok(Response::new(reply))
     }
 
+    /// Only brokers of 0.4.0 send this, for the lag of their groups.
     async fn read_ends(
         &self,
         request: Request<ReadEndsRequest>,

@@ -2,7 +2,6 @@
 //!
 //! In reading order: `requests` (requests about one group), `listing` (the groups of all brokers), `group_errors` (errors).
 
-mod group_errors;
 mod listing;
 mod requests;
 

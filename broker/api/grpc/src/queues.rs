@@ -8,10 +8,9 @@ use crate::method_rules::CONSUME_QUEUE;
 use crate::middleware::{Method, context};
 use crate::response_body::reserving_stream;
 use crate::table_body::account_of;
-use crate::{ReplyStream, errors, limits};
+use crate::{ReplyStream, limits};
 use futures_util::FutureExt as _;
-use raftline_proto::api::{Error, ErrorCode};
-use raftline_proto::shares::{Code, Failure};
+use raftline_admin::api_errors::groups::share_error;
 use raftline_services::admission::permissions::RequiredPermission::ByName;
 use raftline_services::broker::Broker;
 use raftline_services::request::Work;
@@ -66,29 +65,4 @@ pub(crate) async fn consume(
         account_of(&request)?,
         unsent,
     ))
-}
-
-/// Converts an error of a share coordinator or a queue.
-fn share_error(failure: Failure) -> Error {
-    let code = match failure.code() {
-        Code::UnknownTopicOrPartition | Code::UnknownTopicId => ErrorCode::UnknownTopicOrPartition,
-        Code::NotLeaderOrFollower | Code::FencedStateEpoch => ErrorCode::NotLeader,
-        // The coordinator may have appended the request's record before it lost its leadership.
-        Code::RequestTimedOut | Code::CoordinatorNotAvailable | Code::NotCoordinator => {
-            ErrorCode::TimedOut
-        }
-        Code::CoordinatorLoadInProgress => ErrorCode::Busy,
-        Code::InvalidGroupId
-        | Code::InvalidRequest
-        | Code::UnsupportedVersion
-        | Code::Unspecified => ErrorCode::InvalidRequest,
-        Code::UnknownMemberId => ErrorCode::UnknownMember,
-        Code::FencedMemberEpoch => ErrorCode::FencedMemberEpoch,
-        Code::NonEmptyGroup => ErrorCode::GroupNotEmpty,
-        Code::GroupIdNotFound => ErrorCode::GroupNotFound,
-        Code::GroupMaxSizeReached => ErrorCode::LimitExceeded,
-        Code::InvalidRecordState => ErrorCode::RecordNotLocked,
-    };
-
-    errors::error(code, failure.message)
 }

@@ -3,7 +3,7 @@
 
 use prost::encoding::{WireType, decode_key, decode_varint};
 use prost_reflect::{DescriptorPool, Kind, MessageDescriptor};
-use raftline_proto::{api, backup_api, balancer_api, link_api, queues};
+use raftline_proto::{api, backup_api, balancer_api, link_api, management, queues};
 use raftline_services::admission::list_memory::ListSize;
 use std::sync::LazyLock;
 
@@ -95,6 +95,7 @@ static DESCRIPTORS: LazyLock<DescriptorPool> = LazyLock::new(|| {
         link_api::FILE_DESCRIPTOR_SET,
         backup_api::FILE_DESCRIPTOR_SET,
         balancer_api::FILE_DESCRIPTOR_SET,
+        management::FILE_DESCRIPTOR_SET,
     ]
     .concat();
     DescriptorPool::decode(&*files).expect("the descriptors are a compiler's")

@@ -16,6 +16,7 @@ use raftline_proto::backup_api::backups_server::BackupsServer;
 use raftline_proto::balancer_api::balancer_server::BalancerServer;
 use raftline_proto::limits::MESSAGE_BYTES_MAX;
 use raftline_proto::link_api::links_server::LinksServer;
+use raftline_proto::management::management_server::ManagementServer;
 use raftline_proto::peer::forwarding_server::ForwardingServer;
 use raftline_proto::peer::peer_server::PeerServer;
 use raftline_proto::queues::queues_server::QueuesServer;
@@ -41,6 +42,7 @@ pub fn routes(admin: &Arc<Admin>, peers: PeerService) -> Routes {
         .register_encoded_file_descriptor_set(raftline_proto::link_api::FILE_DESCRIPTOR_SET)
         .register_encoded_file_descriptor_set(raftline_proto::backup_api::FILE_DESCRIPTOR_SET)
         .register_encoded_file_descriptor_set(raftline_proto::balancer_api::FILE_DESCRIPTOR_SET)
+        .register_encoded_file_descriptor_set(raftline_proto::management::FILE_DESCRIPTOR_SET)
         .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
         .build_v1()
         .expect("the descriptors are a compiler's")
@@ -54,6 +56,7 @@ pub fn routes(admin: &Arc<Admin>, peers: PeerService) -> Routes {
     etcd::routes(broker)
         .add_service(from_table::<BackupsServer<()>>(admin, &[]))
         .add_service(from_table::<BalancerServer<()>>(admin, &[]))
+        .add_service(from_table::<ManagementServer<()>>(admin, &[]))
         .add_service(from_table::<BrokerServer<()>>(admin, &service::METHODS))
         .add_service(from_table::<LinksServer<()>>(admin, &[]))
         .add_service(from_table::<QueuesServer<()>>(admin, &queues::METHODS))
@@ -110,6 +113,7 @@ mod tests {
             include_str!("../../../../proto/proto/backups.proto"),
             include_str!("../../../../proto/proto/balancer.proto"),
             include_str!("../../../../proto/proto/links.proto"),
+            include_str!("../../../../proto/proto/management.proto"),
             include_str!("../../../../proto/proto/queues.proto"),
             include_str!("../../../../proto/proto/redis.proto"),
         ];

@@ -101,7 +101,7 @@ pub(crate) async fn abort(
     request: AbortTransactionRequest,
 ) -> Result<AdminReply, Error> {
     let id = &request.transactional_id;
-    match broker.transactions.abort(id).await {
+    match broker.transactions.abort(id, None).await {
         Ok(()) => Ok(AdminReply::default()),
         Err(TransactionError::InvalidState) => Err(errors::error(
             ErrorCode::InvalidTransactionState,

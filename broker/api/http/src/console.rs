@@ -15,7 +15,6 @@ mod changes;
 mod codecs;
 mod encoding;
 mod event_stream;
-mod group_history;
 mod groups;
 mod lags;
 mod letters;
@@ -23,6 +22,7 @@ mod link_actions;
 mod links;
 mod messages;
 mod offsets;
+mod protobuf_json;
 mod records;
 mod restores;
 mod sessions;
@@ -54,6 +54,7 @@ use raftline_codec::Format;
 use raftline_collections::Order;
 use raftline_listener::client_identity::ClientIdentity;
 use raftline_proto::access::{Operation, Resource};
+use raftline_proto::api::{self, ErrorCode};
 use raftline_proto::ids::{NodeId, TopicId};
 use raftline_services::admission::logins::Login;
 use raftline_services::admission::permissions::RequiredPermission::{
@@ -66,7 +67,6 @@ use raftline_services::inquiry::{InquiryError, json_text};
 use raftline_services::request::RequestContext;
 use raftline_services::request::Work::{Alter, Describe, Fetch, Produce};
 use raftline_shard::image::TopicImage;
-use raftline_shard::types::ControllerCommand;
 use serde::{Deserialize, Serialize};
 pub(crate) use sessions::BrowserSession;
 use std::collections::{BTreeMap, VecDeque};
@@ -152,10 +152,8 @@ struct ViewQuery {
     whole: bool,
     /// A Protobuf message type.
     message: Option<String>,
-    /// The topic whose offsets a reset changes. The default is every topic with committed offsets.
-    topic: String,
-    /// The number of records by which a reset moves the committed offsets.
-    shift: Option<i64>,
+    /// The time zone of the times in `condition` that name none.
+    zone: String,
 }
 
 /// A request that changes something: its user, and the query parameters that name its resource.
@@ -298,14 +296,29 @@ pub(crate) fn routes(paths: Routes) -> Routes {
             view!(groups::group),
         )
         .serve(
-            "/console/api/group-history",
-            ("ConsoleGroupHistory", Describe, ByName),
-            view!(group_history::of_group),
-        )
-        .serve(
             "/console/api/lagging-groups",
             ("ConsoleLaggingGroups", Describe, DESCRIBES),
-            view!(group_history::of_lagging),
+            view!(groups::troubled),
+        )
+        .serve(
+            "/console/api/group-lag",
+            ("ConsoleGroupLag", Describe, ByName),
+            view!(groups::lag),
+        )
+        .serve(
+            "/console/api/plan",
+            ("ConsolePlan", Describe, ByName),
+            put(changes::plan),
+        )
+        .serve(
+            "/console/api/changes",
+            ("ConsoleApply", Alter, ByName),
+            put(changes::apply),
+        )
+        .serve(
+            "/console/api/timestamp",
+            ("ConsoleCheckTimestamp", Describe, ByName),
+            view!(writes::check_timestamp),
         )
         .serve(
             "/console/api/subjects",
@@ -333,11 +346,6 @@ pub(crate) fn routes(paths: Routes) -> Routes {
             view!(views::acls),
         )
         .serve(
-            "/console/api/topic-configs",
-            ("ConsoleAlterTopic", Alter, ByName),
-            put(changes::alter_topic),
-        )
-        .serve(
             "/console/api/leader",
             ("ConsoleTransfer", Alter, OnCluster(Operation::Alter)),
             put(changes::transfer),
@@ -346,21 +354,6 @@ pub(crate) fn routes(paths: Routes) -> Routes {
             "/console/api/topic",
             ("ConsoleTopic", Describe, ByName),
             view!(topics::describe),
-        )
-        .serve(
-            "/console/api/topic",
-            ("ConsoleCreateTopic", Alter, ByName),
-            put(topics::create),
-        )
-        .serve(
-            "/console/api/topic",
-            ("ConsoleDeleteTopic", Alter, ByName),
-            delete(topics::delete),
-        )
-        .serve(
-            "/console/api/partitions",
-            ("ConsoleAddPartitions", Alter, ByName),
-            put(topics::add_partitions),
         )
         .serve(
             "/console/api/messages",
@@ -393,11 +386,6 @@ pub(crate) fn routes(paths: Routes) -> Routes {
             put(writes::produce),
         )
         .serve(
-            "/console/api/records",
-            ("ConsoleDeleteRecords", Alter, ByName),
-            delete(writes::delete_records),
-        )
-        .serve(
             "/console/api/offsets",
             ("ConsoleOffsets", Describe, ByName),
             view!(offsets::list),
@@ -408,54 +396,9 @@ pub(crate) fn routes(paths: Routes) -> Routes {
             view!(groups::readers),
         )
         .serve(
-            "/console/api/reset",
-            ("ConsolePreviewReset", Describe, ByName),
-            view!(offsets::preview_reset),
-        )
-        .serve(
-            "/console/api/reset",
-            ("ConsoleResetOffsets", Alter, ByName),
-            put(offsets::commit),
-        )
-        .serve(
-            "/console/api/group",
-            ("ConsoleDeleteGroup", Alter, ByName),
-            delete(groups::delete),
-        )
-        .serve(
-            "/console/api/users",
-            ("ConsoleSetUser", Alter, ALTERS),
-            put(access::set_user),
-        )
-        .serve(
-            "/console/api/users",
-            ("ConsoleDeleteUser", Alter, ALTERS),
-            delete(access::delete_user),
-        )
-        .serve(
-            "/console/api/acls",
-            ("ConsoleCreateAcl", Alter, ALTERS),
-            put(access::create_acl),
-        )
-        .serve(
-            "/console/api/acls",
-            ("ConsoleDeleteAcl", Alter, ALTERS),
-            delete(access::delete_acl),
-        )
-        .serve(
-            "/console/api/acl-batch",
-            ("ConsoleCreateAcls", Alter, ALTERS),
-            put(access::create_acls),
-        )
-        .serve(
             "/console/api/quotas",
             ("ConsoleQuotas", Describe, READS_CONFIGS),
             view!(access::quotas),
-        )
-        .serve(
-            "/console/api/quotas",
-            ("ConsoleSetQuota", Alter, CONFIGURES),
-            put(access::set_quota),
         )
         .serve(
             "/console/api/history",
@@ -481,6 +424,11 @@ pub(crate) fn routes(paths: Routes) -> Routes {
             "/console/api/drain",
             ("ConsoleDrain", Alter, ALTERS),
             put(brokers::drain),
+        )
+        .serve(
+            "/console/api/drain",
+            ("ConsoleUndrain", Alter, ALTERS),
+            delete(brokers::undrain),
         )
         .serve(
             "/console/api/moves",
@@ -528,11 +476,6 @@ pub(crate) fn routes(paths: Routes) -> Routes {
             view!(transactions::describe),
         )
         .serve(
-            "/console/api/transaction",
-            ("ConsoleAbort", Alter, ByName),
-            delete(transactions::abort),
-        )
-        .serve(
             "/console/api/share-groups",
             ("ConsoleShareGroups", Describe, ByName),
             view!(shares::list),
@@ -543,29 +486,9 @@ pub(crate) fn routes(paths: Routes) -> Routes {
             view!(shares::describe),
         )
         .serve(
-            "/console/api/share-group",
-            ("ConsoleDeleteShareGroup", Alter, ByName),
-            delete(shares::delete),
-        )
-        .serve(
-            "/console/api/share-reset",
-            ("ConsolePreviewShareReset", Describe, ByName),
-            view!(shares::preview_reset),
-        )
-        .serve(
-            "/console/api/share-reset",
-            ("ConsoleResetShareGroup", Alter, ByName),
-            put(shares::reset),
-        )
-        .serve(
             "/console/api/share-configs",
             ("ConsoleShareConfigs", Describe, ByName),
             view!(share_configs::list),
-        )
-        .serve(
-            "/console/api/share-configs",
-            ("ConsoleAlterShareGroup", Alter, ByName),
-            put(share_configs::alter),
         )
         .serve(
             "/console/api/letters",
@@ -766,6 +689,28 @@ impl From<OperationError> for HttpError {
     }
 }
 
+impl From<api::Error> for HttpError {
+    fn from(error: api::Error) -> Self {
+        match error.code() {
+            ErrorCode::NotAuthorized => Self::new(StatusCode::FORBIDDEN, 403, error.message),
+            ErrorCode::UnknownTopicOrPartition
+            | ErrorCode::GroupNotFound
+            | ErrorCode::TransactionNotFound => not_found(error.message),
+            ErrorCode::NotLeader
+            | ErrorCode::NotCoordinator
+            | ErrorCode::Busy
+            | ErrorCode::Stopping
+            | ErrorCode::TimedOut => unavailable(error.message),
+            _ => Self::unprocessable(422, error.message),
+        }
+    }
+}
+
+/// Fails with the error of a reply, if it has one.
+fn refuse(error: Option<api::Error>) -> Result<(), HttpError> {
+    error.map_or(Ok(()), |error| Err(error.into()))
+}
+
 impl Viewer {
     /// Runs a management operation with the viewer's permissions.
     async fn call<O: TypedOperation>(&self, operation: O) -> Result<O::Response, OperationError> {
@@ -786,16 +731,6 @@ impl Viewer {
             .broker
             .admission
             .require(&self.context, operation, resource)?)
-    }
-
-    /// Executes and audits a controller command that the caller has authorised.
-    async fn execute(&self, command: ControllerCommand) -> Result<(), HttpError> {
-        Ok(self
-            .broker
-            .cluster
-            .execute(command, self.context.deadline)
-            .await
-            .map(drop)?)
     }
 
     /// Returns whether to warn that a list omits resources. Only a viewer who may describe the cluster learns whether

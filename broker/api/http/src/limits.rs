@@ -1,9 +1,7 @@
 //! The sizes, counts and timeouts that this crate enforces.
 
 pub(crate) use raftline_listener::limits::{PROTOCOL_MISMATCH_WAIT, UNCOUNTED_BYTES_MAX};
-pub(crate) use raftline_services::limits::{
-    ENDS_MAX, HTTP_BODY_BYTES_MAX, INQUIRY_WAIT, ROWS_MAX, STREAMS_MAX,
-};
+pub(crate) use raftline_services::limits::{HTTP_BODY_BYTES_MAX, ROWS_MAX, STREAMS_MAX};
 use std::time::Duration;
 
 /// The maximum size of an HTTP request's headers.

@@ -3,6 +3,8 @@
 use bytesize::{ParseOptions, UnitSystem};
 use jiff::fmt::friendly::{Spacing, SpanParser, SpanPrinter};
 use jiff::{Span, SpanRelativeTo, SpanRound, Unit};
+use raftline_shard::controller::group_configs::known_keys;
+use raftline_shard::topic_configs::CONFIG_KEYS;
 use std::time::Duration;
 
 /// Parses a duration with units, such as `7d`, `1.5h`, `1h30m` or `2 weeks`, into milliseconds. Returns `None` if a
@@ -52,6 +54,72 @@ pub fn size(text: &str) -> Option<u64> {
     // The library saturates on overflow.
     (bytes < u64::MAX).then_some(bytes)
 }
+
+/// Converts the value of a topic's or group's config to the plain number that is stored, if the end of its name says
+/// that it is a duration or a size.
+///
+/// # Errors
+/// Such a value is neither an integer nor has a valid unit.
+pub fn config_value(name: &str, value: &str) -> Result<String, String> {
+    let value = value.trim();
+    let (number, expected) = match name.rsplit('.').next() {
+        _ if value.parse::<i64>().is_ok() || !is_known(name) => return Ok(value.to_owned()),
+        Some("ms") => (millis(value), EXPECTED_MILLIS),
+        // A duration that is given by mistake, as in `retention.bytes=30m`, would delete records.
+        Some("bytes") => (
+            size(value).filter(|_| value.ends_with(['b', 'B'])),
+            EXPECTED_SIZE,
+        ),
+        _ => return Ok(value.to_owned()),
+    };
+
+    let hint = if name.starts_with("retention.") {
+        ". For no limit, use -1"
+    } else {
+        ""
+    };
+    match number {
+        Some(number) => Ok(number.to_string()),
+        None => Err(format!(
+            "`{value}` is not a valid value for {name}: {expected}{hint}"
+        )),
+    }
+}
+
+fn is_known(name: &str) -> bool {
+    CONFIG_KEYS
+        .iter()
+        .chain(known_keys())
+        .any(|key| key.name == name)
+}
+
+/// Rejects a name that is nearly that of a topic config, and suggests the right one.
+///
+/// # Errors
+/// The name is misspelt.
+pub fn check_spelling(name: &str) -> Result<(), String> {
+    let prefix = format!("{name}.");
+    let similar: Vec<&str> = CONFIG_KEYS
+        .iter()
+        .map(|key| key.name)
+        .filter(|known| known.starts_with(&prefix) || strsim::osa_distance(known, name) <= 2)
+        .collect();
+
+    if similar.is_empty() || similar.contains(&name) {
+        return Ok(());
+    }
+
+    Err(format!(
+        "unknown topic config `{name}`: did you mean {}?",
+        similar.join(" or ")
+    ))
+}
+
+/// The advice for a number of milliseconds that [`millis`] rejects.
+pub const EXPECTED_MILLIS: &str = "expected a number of milliseconds, or a duration such as 500ms, 30s, 15m, 1h30m or 7d (largest unit first, whole days)";
+
+/// The advice for a text that [`size`] rejects.
+pub const EXPECTED_SIZE: &str = "expected a number of bytes, or a size such as 64KiB, 1GiB (powers of 1024) or 1GB (powers of 1000)";
 
 /// Parses the value of a numeric option within `min..=max`. The end of the option's name says which units it accepts.
 pub(crate) fn option_number<T: TryFrom<u64>>(

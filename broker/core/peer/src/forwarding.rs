@@ -12,7 +12,7 @@ use raftline_coordinators::consumer_groups::types::{
 };
 use raftline_engine::threads::controller::Refused;
 use raftline_executor::readmission::ReplicaTerms;
-use raftline_proto::ids::{EntryId, GroupId, Index, Membership, NodeId, Offset, Term};
+use raftline_proto::ids::{EntryId, GroupId, Index, Membership, NodeId, Term};
 use raftline_proto::limits::MESSAGE_BYTES_MAX;
 use raftline_proto::metadata::BrokerRecord;
 use raftline_proto::peer as pb;
@@ -296,30 +296,6 @@ impl RemoteBroker {
                 Outcome::NotLeader(_) => TransferOutcome::NotLeader,
                 Outcome::Busy(_) => TransferOutcome::Busy,
             })
-        })
-    }
-
-    /// Returns the high watermarks of partitions. Omits the partitions that have no running replica on that broker.
-    pub fn read_ends(
-        self,
-        partitions: &[GroupId],
-    ) -> BoxFuture<'_, Result<Vec<(GroupId, Offset)>, Status>> {
-        Box::pin(async move {
-            let groups = partitions.iter().map(|group| group.0).collect();
-            let request = pb::ReadEndsRequest {
-                cluster_name: self.cluster_name,
-                groups,
-            };
-            let reply = client(self.channel)
-                .read_ends(timed(request))
-                .await?
-                .into_inner();
-
-            Ok(reply
-                .ends
-                .into_iter()
-                .map(|end| (GroupId(end.group), Offset(end.high_watermark)))
-                .collect())
         })
     }
 

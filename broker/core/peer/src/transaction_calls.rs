@@ -39,6 +39,9 @@ impl TransactionCall {
             }) => {
                 message.transactional_id = id;
                 message.spare_producer_id = spare.map(|id| id.0);
+                if let Operation::Abort { started } = operation {
+                    message.aborted_start = started.map(Timestamp::get);
+                }
                 encode_operation(operation)
             }
             Self::Coordinator(TransactionRequest::List(states)) => (
@@ -96,7 +99,9 @@ impl TransactionCall {
                 outcome: outcome(end),
                 raises_epoch: end.raises_epoch,
             },
-            Wire::Abort(_) => Operation::Abort,
+            Wire::Abort(_) => Operation::Abort {
+                started: message.aborted_start.map(Timestamp),
+            },
             Wire::Describe(_) => Operation::Describe,
             Wire::List(list) => {
                 let states = list.states.iter().map(|name| TransactionState::named(name));
@@ -265,7 +270,7 @@ fn encode_operation(operation: Operation) -> (Option<Producer>, Wire) {
             outcome,
             raises_epoch,
         } => (Some(producer), Wire::End(encode_end(outcome, raises_epoch))),
-        Operation::Abort => (None, Wire::Abort(pb::Done {})),
+        Operation::Abort { .. } => (None, Wire::Abort(pb::Done {})),
         Operation::Describe => (None, Wire::Describe(pb::Done {})),
     }
 }

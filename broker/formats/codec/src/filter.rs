@@ -6,10 +6,11 @@
 mod evaluation;
 
 use crate::limits::{FILTER_DEPTH_MAX, QUERY_BYTES_MAX};
-use crate::time::Scale;
+use crate::time::{Scale, parse_zone};
 use crate::{CodecError, DecodedRecord};
 use cel::common::ast::{CallExpr, Expr, LiteralValue, operators};
 use cel::parser::PrattParser;
+use jiff::tz::TimeZone;
 use raftline_schemas::limits::STACK_BYTES;
 use std::cmp::Ordering;
 
@@ -53,6 +54,17 @@ impl Filter {
     /// # Errors
     /// The filter is malformed, too long or too deeply nested, or uses an unknown name.
     pub fn parse(text: &str) -> Result<Self, CodecError> {
+        Self::parse_in_zone(text, "UTC")
+    }
+
+    /// Works like [`Self::parse`], but a time without a zone is in `zone` if it is an argument of `timestamp()`, or is
+    /// compared with the record's timestamp. If that zone is unknown, such a time needs its own.
+    ///
+    /// # Errors
+    /// The text is not a valid condition.
+    pub fn parse_in_zone(text: &str, zone: &str) -> Result<Self, CodecError> {
+        let zone = parse_zone(zone);
+
         if text.len() > QUERY_BYTES_MAX {
             return Err(invalid(&format!(
                 "it is longer than {QUERY_BYTES_MAX} bytes"
@@ -82,7 +94,7 @@ impl Filter {
                 ))
             })?;
 
-            match compile(&parsed.expr, &VARIABLES, 0)? {
+            match compile(&parsed.expr, &VARIABLES, zone.as_ref(), 0)? {
                 Node::Null
                 | Node::Number(_)
                 | Node::Text(_)
@@ -104,14 +116,19 @@ impl Filter {
     }
 }
 
-fn compile(expression: &Expr, names: &[&str], depth: u16) -> Result<Node, CodecError> {
+fn compile(
+    expression: &Expr,
+    names: &[&str],
+    zone: Option<&TimeZone>,
+    depth: u16,
+) -> Result<Node, CodecError> {
     if depth > FILTER_DEPTH_MAX {
         return Err(invalid(&format!(
             "it is nested more than {FILTER_DEPTH_MAX} levels deep"
         )));
     }
 
-    let child = |child: &cel::IdedExpr| compile(&child.expr, names, depth + 1);
+    let child = |child: &cel::IdedExpr| compile(&child.expr, names, zone, depth + 1);
     Ok(match expression {
         Expr::Literal(LiteralValue::Null) => Node::Null,
         Expr::Literal(LiteralValue::Boolean(value)) => Node::Bool(*value.inner()),
@@ -155,7 +172,7 @@ fn compile(expression: &Expr, names: &[&str], depth: u16) -> Result<Node, CodecE
             args,
         }) => {
             let operands = target.as_deref().into_iter().chain(args).map(child);
-            call(func_name, operands.collect::<Result<_, _>>()?)?
+            call(func_name, operands.collect::<Result<_, _>>()?, zone)?
         }
         // The parser expands `exists` and `all` to loops whose step is `result || test` or `result && test`.
         Expr::Comprehension(each) if each.iter_var2.is_none() => {
@@ -173,7 +190,7 @@ fn compile(expression: &Expr, names: &[&str], depth: u16) -> Result<Node, CodecE
                 operator,
                 [
                     child(&each.iter_range)?,
-                    compile(&test.expr, &names, depth + 1)?,
+                    compile(&test.expr, &names, zone, depth + 1)?,
                 ]
                 .into(),
             )
@@ -182,7 +199,7 @@ fn compile(expression: &Expr, names: &[&str], depth: u16) -> Result<Node, CodecE
     })
 }
 
-fn call(name: &str, mut operands: Vec<Node>) -> Result<Node, CodecError> {
+fn call(name: &str, mut operands: Vec<Node>, zone: Option<&TimeZone>) -> Result<Node, CodecError> {
     let operator = match name {
         operators::LOGICAL_NOT if operands.len() == 1 => {
             return Ok(Node::Not(operands.remove(0).into()));
@@ -192,11 +209,14 @@ fn call(name: &str, mut operands: Vec<Node>) -> Result<Node, CodecError> {
             return time(
                 Scale::Instant,
                 &operands,
+                zone,
                 r#"timestamp("2026-11-22T08:30:00Z")"#,
             );
         }
-        "duration" => return time(Scale::Duration, &operands, r#"duration("1m30s")"#),
-        operators::NOT_EQUALS => return Ok(Node::Not(call(operators::EQUALS, operands)?.into())),
+        "duration" => return time(Scale::Duration, &operands, zone, r#"duration("1m30s")"#),
+        operators::NOT_EQUALS => {
+            return Ok(Node::Not(call(operators::EQUALS, operands, zone)?.into()));
+        }
         operators::LOGICAL_AND => Operator::And,
         operators::LOGICAL_OR => Operator::Or,
         operators::INDEX => Operator::Index,
@@ -216,15 +236,35 @@ fn call(name: &str, mut operands: Vec<Node>) -> Result<Node, CodecError> {
         return Err(invalid("a list cannot be compared: use `in` or `size`"));
     }
 
+    let is_timestamp = |node: &Node| matches!(node, Node::Variable(index) if VARIABLES.get(*index) == Some(&"timestamp"));
+    if matches!(operator, Operator::Equal | Operator::Order(_)) && operands.iter().any(is_timestamp)
+    {
+        for operand in &mut operands {
+            if matches!(operand, Node::Text(text) if Scale::Instant.parse(text).is_some()) {
+                *operand = time(
+                    Scale::Instant,
+                    std::slice::from_ref(operand),
+                    zone,
+                    r#""2026-11-22T08:30:00Z""#,
+                )?;
+            }
+        }
+    }
+
     let operands = operands
         .try_into()
         .map_err(|_| invalid(&format!("`{name}` takes one argument")))?;
     Ok(Node::Binary(operator, operands))
 }
 
-fn time(scale: Scale, operands: &[Node], example: &str) -> Result<Node, CodecError> {
+fn time(
+    scale: Scale,
+    operands: &[Node],
+    zone: Option<&TimeZone>,
+    example: &str,
+) -> Result<Node, CodecError> {
     if let [Node::Text(text)] = operands
-        && let Some(nanos) = scale.parse(text)
+        && let Some(nanos) = scale.parse_in_zone(text, zone)
     {
         return Ok(Node::Time(scale, nanos));
     }

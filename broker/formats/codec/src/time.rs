@@ -165,11 +165,13 @@ impl TimeType {
 impl Scale {
     /// Converts text to nanoseconds on this scale. The default zone is UTC.
     pub(crate) fn parse(self, text: &str) -> Option<i128> {
+        self.parse_in_zone(text, Some(&TimeZone::UTC))
+    }
+
+    /// Works like [`Self::parse`], with another default zone or none.
+    pub(crate) fn parse_in_zone(self, text: &str, zone: Option<&TimeZone>) -> Option<i128> {
         let time = match self {
-            Self::Instant => WrittenTime::parse(text)
-                .ok()?
-                .since_epoch(Some(&TimeZone::UTC))
-                .ok()?,
+            Self::Instant => WrittenTime::parse(text).ok()?.since_epoch(zone).ok()?,
             Self::TimeOfDay => since_midnight(text)?,
             Self::Duration => text.parse::<SignedDuration>().ok()?,
         };

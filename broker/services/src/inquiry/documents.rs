@@ -49,6 +49,8 @@ pub struct BrokerOverview {
     pub kafka: BTreeMap<String, String>,
     pub rack: Option<String>,
     pub cordoned: bool,
+    /// Whether an operator has drained the broker, so that the balancer moves no replica to it.
+    pub drained: bool,
     pub leader_priority: u32,
 }
 
@@ -107,7 +109,6 @@ pub struct HistorySample {
 
 /// A consumer group's samples, oldest first. The field names are part of the protocol between brokers.
 #[derive(Clone, Default, Serialize, Deserialize)]
-#[cfg_attr(test, derive(ts_rs::TS))]
 pub struct GroupHistory {
     pub group: String,
     pub members: u32,
@@ -118,12 +119,14 @@ pub struct GroupHistory {
 
 /// The sums of a consumer group's lags and committed offsets at one time.
 #[derive(Clone, Serialize, Deserialize)]
-#[cfg_attr(test, derive(ts_rs::TS))]
 pub struct GroupSample {
     /// Seconds since 1970.
     pub time: i64,
     pub lag: u64,
     pub committed: u64,
+    /// The size of the partitions without a committed offset, which brokers of 0.4.0 omit.
+    #[serde(default)]
+    pub uncommitted: u64,
 }
 
 /// The state of a replica's log. `last`, `commit` and `durable` are entry indexes; `start` and `end` are offsets.

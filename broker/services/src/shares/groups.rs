@@ -238,16 +238,8 @@ impl ShareGroups {
         Box::pin(async move {
             let deadline = tokio::time::Instant::now() + SHARE_LOOKUP_WAIT;
             let inspect = |(partition, head): (Partition, Head)| async move {
-                let (topic, target) = self.locate(partition).ok()?;
-                let call = Call::Inspect(Inspect {
-                    partition: Some(partition),
-                    offset: head.start,
-                });
-                let log = match tokio::time::timeout_at(deadline, self.deliver(target, &call)).await
-                {
-                    Ok(Ok(Response::Position(position))) => Some(position),
-                    _ => None,
-                };
+                let (topic, _) = self.locate(partition).ok()?;
+                let log = self.inspect_log(partition, head.start, deadline).await;
 
                 Some(PartitionStatus {
                     topic: topic.name.clone(),
@@ -274,6 +266,26 @@ impl ShareGroups {
             });
             statuses
         })
+    }
+
+    /// Asks a partition's leader for the bounds of its log, and for the timestamp of the record at `offset`. Returns
+    /// `None` if the leader has not answered by the deadline.
+    pub async fn inspect_log(
+        self: &Arc<Self>,
+        partition: Partition,
+        offset: u64,
+        deadline: tokio::time::Instant,
+    ) -> Option<LogPosition> {
+        let (_, target) = self.locate(partition).ok()?;
+        let call = Call::Inspect(Inspect {
+            partition: Some(partition),
+            offset,
+        });
+
+        match tokio::time::timeout_at(deadline, self.deliver(target, &call)).await {
+            Ok(Ok(Response::Position(position))) => Some(position),
+            _ => None,
+        }
     }
 
     /// Lists the groups of all coordinators, sorted by id.
@@ -470,6 +482,15 @@ impl ShareGroups {
             answer => return answer,
         }
 
+        self.check_not_consumer_group(group).await?;
+        self.ask(group, operation, true).await
+    }
+
+    /// Checks that a share group may be created with this id.
+    ///
+    /// # Errors
+    /// A consumer group has the id, or its coordinator does not answer.
+    pub async fn check_not_consumer_group(&self, group: &str) -> Result<(), Failure> {
         if self.is_consumer_group(group).await? {
             let why = format!(
                 "{} is a consumer group, not a share group: choose another id, or delete that group",
@@ -478,7 +499,7 @@ impl ShareGroups {
             return Err(Failure::new(Code::GroupIdNotFound, why));
         }
 
-        self.ask(group, operation, true).await
+        Ok(())
     }
 
     async fn is_consumer_group(&self, group: &str) -> Result<bool, Failure> {

@@ -88,11 +88,16 @@ impl TransactionCoordinators {
         })
     }
 
-    /// Aborts an id's ongoing transaction through its coordinator, as a timeout would, and audits that.
+    /// Aborts an id's ongoing transaction through its coordinator, as a timeout would, and audits that. With
+    /// `started`, only the transaction that began then is aborted.
     ///
     /// # Errors
     /// `UnknownId`, `InvalidState` if no transaction is ongoing, or a retriable error.
-    pub async fn abort(&self, id: &str) -> Result<(), TransactionError> {
+    pub async fn abort(
+        &self,
+        id: &str,
+        started: Option<Timestamp>,
+    ) -> Result<(), TransactionError> {
         self.check_used()?;
         let change = || {
             changes::one(
@@ -103,7 +108,7 @@ impl TransactionCoordinators {
         };
 
         let aborting = async {
-            self.ask(id, Operation::Abort, Reach::Anywhere)
+            self.ask(id, Operation::Abort { started }, Reach::Anywhere)
                 .await
                 .map(drop)
         };

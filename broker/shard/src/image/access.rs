@@ -151,7 +151,7 @@ fn applies(
 }
 
 impl Acls {
-    pub(super) fn contains(&self, acl: &Acl) -> bool {
+    pub fn contains(&self, acl: &Acl) -> bool {
         self.by_pattern
             .get(&acl.pattern)
             .is_some_and(|acls| acls.contains(acl))

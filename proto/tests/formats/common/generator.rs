@@ -12,33 +12,26 @@ pub fn folder() -> PathBuf {
 /// Writes a file for each package, and the descriptors of the client API.
 pub fn generate(into: &Path) -> Result<(), Box<dyn Error>> {
     let sources = Path::new(env!("CARGO_MANIFEST_DIR")).join("proto");
-    let queues = protox::Compiler::new([&sources])?
-        .open_file("queues.proto")?
-        .encode_file_descriptor_set();
-    std::fs::write(into.join("raftline.queues.v1.binpb"), queues)?;
+    for service in ["backups", "balancer", "links", "management", "queues"] {
+        let descriptors = protox::Compiler::new([&sources])?
+            .open_file(format!("{service}.proto"))?
+            .encode_file_descriptor_set();
+        std::fs::write(
+            into.join(format!("raftline.{service}.v1.binpb")),
+            descriptors,
+        )?;
+    }
 
-    // This also writes an incomplete file for the imported `api.proto`, which the next step replaces.
+    // This also writes an incomplete file for the imported `api.proto`, which a later step replaces.
     tonic_prost_build::configure()
         .bytes(".")
         .btree_map(".")
         .extern_path(".raftline.api.v1", "crate::api")
         .out_dir(into)
-        .compile_fds(protox::compile(["queues.proto"], [&sources])?)?;
-
-    let links = protox::Compiler::new([&sources])?
-        .open_file("links.proto")?
-        .encode_file_descriptor_set();
-    std::fs::write(into.join("raftline.links.v1.binpb"), links)?;
-
-    let backups = protox::Compiler::new([&sources])?
-        .open_file("backups.proto")?
-        .encode_file_descriptor_set();
-    std::fs::write(into.join("raftline.backups.v1.binpb"), backups)?;
-
-    let balancer = protox::Compiler::new([&sources])?
-        .open_file("balancer.proto")?
-        .encode_file_descriptor_set();
-    std::fs::write(into.join("raftline.balancer.v1.binpb"), balancer)?;
+        .compile_fds(protox::compile(
+            ["management.proto", "queues.proto"],
+            [&sources],
+        )?)?;
 
     let api = protox::Compiler::new([&sources])?
         .open_file("api.proto")?
@@ -224,6 +217,7 @@ const JSON_MESSAGES: &[&str] = &[
     "links.v1.Difference",
     "links.v1.LinkOverview",
     "links.v1.LinkSpec",
+    "links.v1.LinkVerdict",
     "links.v1.PartitionCount",
     "links.v1.Problem",
     "links.v1.SourceTopic",

@@ -1,11 +1,12 @@
 //! Translates each consumer group request for the group coordinator, and its response for the client.
 
-use super::group_errors::{not_empty, other_protocol, refusal};
 use super::listing::info;
 use crate::errors;
 use crate::limits::HEARTBEAT_HOLD_MAX;
+use raftline_admin::api_errors::groups::{
+    check_name, check_not_share_group, not_empty, other_protocol, refusal,
+};
 use raftline_admin::table::Call;
-use raftline_coordinators::consumer_groups::limits::NAME_BYTES_MAX;
 use raftline_coordinators::consumer_groups::record::Assignment;
 use raftline_coordinators::consumer_groups::types::{
     Answer, ClassicDescription, ClassicMemberDescription, CommitOffset, ConsumerDescription,
@@ -55,16 +56,6 @@ async fn ask(
     )
     .await
     .map_err(errors::rejection)
-}
-
-fn check_name(group: &str) -> Result<(), Error> {
-    let size = group.len();
-    if size == 0 || size > NAME_BYTES_MAX {
-        let text =
-            format!("a group name must have 1 to {NAME_BYTES_MAX} bytes, but this one has {size}");
-        return Err(errors::error(ErrorCode::InvalidRequest, text));
-    }
-    Ok(())
 }
 
 pub(crate) async fn describe_consumer_group(
@@ -309,18 +300,6 @@ pub(crate) async fn commit_offsets(
         })
     };
     commit_with(broker, context, request, submit).await
-}
-
-/// Fails if a share group has this id. Call it before a request that would create a consumer group.
-async fn check_not_share_group(broker: &Broker, group: &str) -> Result<(), Error> {
-    if !broker.shares.exists(group).await {
-        return Ok(());
-    }
-    let text = format!(
-        "`{}` is a share group, not a consumer group: choose another id, or see `raftline share --help`",
-        errors::display_name(group)
-    );
-    Err(errors::error(ErrorCode::GroupTypeMismatch, text))
 }
 
 /// Validates a commit, passes it to the group's coordinator through `submit`, and converts the answer.

@@ -3,10 +3,11 @@
 use super::share_error;
 use crate::errors::{self, PartitionName};
 use crate::find_topic;
+use raftline_admin::api_errors::groups::creation_error;
 use raftline_admin::table::Call;
 use raftline_proto::api::{AdminReply, ConfigEntry, Error, ErrorCode};
 use raftline_proto::queues as pb;
-use raftline_proto::shares::{Code, Failure, Heartbeat, Partition, Subscription};
+use raftline_proto::shares::{Code, Heartbeat, Partition, Subscription};
 use raftline_services::cluster::configs::{ConfigChange, ConfigOwner};
 use raftline_services::shares::GroupConfigError;
 use raftline_shard::controller::group_configs::{GROUP_CONFIG_KEYS, known_keys};
@@ -238,12 +239,4 @@ pub(super) async fn alter_configs(
         GroupConfigError::Refused(why) => errors::no_topic(&group, why),
     })?;
     Ok(AdminReply::default())
-}
-
-/// Converts the error of a request that creates its group. Such a group is not found only if its id is taken.
-fn creation_error(failure: Failure) -> Error {
-    match failure.code() == Code::GroupIdNotFound {
-        true => errors::error(ErrorCode::GroupTypeMismatch, failure.message),
-        false => share_error(failure),
-    }
 }

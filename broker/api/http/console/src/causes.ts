@@ -1,8 +1,7 @@
 // Groups the findings of the health check by their cause, and chooses the page that shows each cause.
 
 import { count, plural } from "./format";
-import { newestHistories, trendOf } from "./trend";
-import type { BackupStatus, GroupHistory, OverviewFinding } from "./types";
+import type { BackupStatus, Listing, OverviewFinding, TroubledGroup } from "./types";
 
 export interface Cause {
   isProblem: boolean;
@@ -51,26 +50,19 @@ export function backupCauses(status: Partial<BackupStatus> | undefined, findings
 }
 
 /** Names the groups in trouble that lag the most, and counts the others. */
-export function groupCauses(histories: GroupHistory[]): Cause[] {
-  const lagOf = (it: GroupHistory) => it.samples.at(-1)?.lag ?? 0;
-  const troubled = newestHistories(histories).filter((it) => trendOf(it).tone === "warn");
-  troubled.sort((one, other) => lagOf(other) - lagOf(one) || one.group.localeCompare(other.group));
+export function groupCauses({ rows, total }: Listing<TroubledGroup>): Cause[] {
+  const causes = rows.slice(0, GROUPS_MAX).map(({ name, lag, title, detail }): Cause => ({
+    isProblem: false,
+    title: `Group ${name}: ${title.slice(0, -1).toLowerCase()}`,
+    page: ["groups", name],
+    brokers: [],
+    messages: [`${detail} Its lag is ${count(lag)}.`],
+  }));
 
-  const causes = troubled.slice(0, GROUPS_MAX).map((it): Cause => {
-    const { title, detail } = trendOf(it);
-    return {
-      isProblem: false,
-      title: `Group ${it.group}: ${title.slice(0, -1).toLowerCase()}`,
-      page: ["groups", it.group],
-      brokers: [],
-      messages: [`${detail} Its lag is ${count(lagOf(it))}.`],
-    };
-  });
-
-  const others = troubled.slice(GROUPS_MAX).map((it) => it.group);
-  if (others.length) {
-    const title = `${plural(others.length, "more group")} in trouble`;
-    causes.push({ isProblem: false, title, page: ["groups"], brokers: [], messages: [others.slice(0, 20).join(", ")] });
+  if (total > GROUPS_MAX) {
+    const others = rows.slice(GROUPS_MAX, GROUPS_MAX + 20).map((it) => it.name);
+    const title = `${plural(total - GROUPS_MAX, "more group")} in trouble`;
+    causes.push({ isProblem: false, title, page: ["groups"], brokers: [], messages: [others.join(", ")] });
   }
 
   return causes;

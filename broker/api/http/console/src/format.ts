@@ -60,13 +60,6 @@ export function editableValue(name: string, value: string): string {
   return size ? `${number / size}${unit}` : value;
 }
 
-/** Converts a value such as `7d` or `1GiB` to the number that the broker expects. Other values stay as they are. */
-export function parseConfig(name: string, text: string): string {
-  const [, number, unit] = /^(\d+(?:\.\d+)?)\s*([a-z]+)$/i.exec(text.trim()) ?? [];
-  const found = Object.entries(unitsOf(name) ?? {}).find(([known]) => known.toLowerCase() === unit?.toLowerCase());
-  return found ? `${BigInt(Math.round(Number(number) * found[1]))}` : text.trim();
-}
-
 export function unitHint(name: string): string | undefined {
   const units = unitsOf(name);
   return units && (units === TIME_UNITS ? "Such as 90s, 12h or 7d." : "Such as 500MB or 1GiB.");

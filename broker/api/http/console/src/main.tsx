@@ -7,7 +7,7 @@ import { fromText, toBase64 } from "./bytes";
 import { Finder } from "./components/finder";
 import { Form, type Values } from "./components/forms";
 import { Navigation, SectionTabs } from "./components/navigation";
-import { BelowHeading, Heading, href, Input, type Parent, Problem } from "./components/parts";
+import { BelowHeading, Heading, href, Input, type Parent, Problem, withCode } from "./components/parts";
 import { Broker } from "./pages/brokers";
 import { SECTIONS } from "./sections";
 
@@ -128,7 +128,7 @@ function Notice() {
   }, [notice]);
   return (
     <div id="notice" role="status">
-      {notice && <p>{notice.text}</p>}
+      {notice && <p>{withCode(notice.text)}</p>}
     </div>
   );
 }

@@ -26,6 +26,8 @@ interface Lane {
   span: number;
   /** The best rank that an unread record of this lane is expected to have. */
   frontier: number;
+  /** For records that arrived while following, the time by which they are ranked instead of their own. */
+  arrival?: number;
   window?: { from: number; next: number; upTo: number; requests: number; matches: number; undecoded: number; rank?: number };
 }
 
@@ -46,6 +48,7 @@ export class Scan {
   private topicId?: string;
   private readonly ends = new Map<number, number>();
   private readonly isBackwards: boolean;
+  private readonly arrivals = new WeakMap<MessageRow, number>();
 
   constructor(readonly options: ScanOptions) {
     this.isBackwards = options.from === "newest";
@@ -96,7 +99,10 @@ export class Scan {
       this.ends.set(partition, Math.max(start, upTo));
       if (start < upTo) added.push({ partition, from: start, upTo, span: 0, frontier: -Infinity });
     });
+    const newest = this.found[0];
     for (const lane of added) {
+      if (newest && this.isBackwards)
+        lane.arrival = Math.max(this.timeOf(newest) + 1, this.timeOf(newest) * (1 + Number.EPSILON));
       lane.span = this.isSearch ? 512 : Math.ceil(100 / added.length) + 1;
       this.offsetsTotal += lane.upTo - lane.from;
     }
@@ -106,13 +112,13 @@ export class Scan {
   /** Returns whether no unread record is expected among the first `wanted` records. */
   has(wanted: number): boolean {
     const last = this.found[wanted - 1];
-    return this.lanes.every((lane) => last != null && lane.frontier >= this.rank(last.time));
+    return this.lanes.every((lane) => last != null && lane.frontier >= this.rank(this.timeOf(last)));
   }
 
   /** Reads from the lanes whose unread records come first. */
   async step(wanted: number, signal: AbortSignal): Promise<void> {
     const last = this.found[wanted - 1];
-    const needed = this.lanes.filter((lane) => !last || lane.frontier < this.rank(last.time));
+    const needed = this.lanes.filter((lane) => !last || lane.frontier < this.rank(this.timeOf(last)));
     const chosen = new Map<number, Lane>();
     for (const lane of needed.sort((one, other) => one.frontier - other.frontier || 0)) {
       if (chosen.size < PARTITIONS_MAX && !chosen.has(lane.partition)) chosen.set(lane.partition, lane);
@@ -122,16 +128,23 @@ export class Scan {
       lane.window ??= { from, next: from, upTo: Math.min(lane.upTo, from + lane.span), requests: 0, matches: 0, undecoded: 0 };
       return `${lane.partition}:${lane.window.next}:${lane.window.upTo}`;
     });
-    const { name, search: filter, condition, transactions, formats } = this.options;
-    const query = { name, id: this.topicId, filter, condition, transactions, ...formats, ranges: ranges.join() };
-    const { rows, scans } = await get<MessageSlice>("messages", query, signal);
-    signal.throwIfAborted();
-    for (const row of rows) chosen.get(row.partition)!.window!.matches++;
+    const { rows, scans } = await this.read(ranges.join(), signal);
+
+    for (const row of rows) {
+      const lane = chosen.get(row.partition)!;
+      lane.window!.matches++;
+      if (lane.arrival != null) this.arrivals.set(row, lane.arrival);
+    }
+
     this.found = [...this.found, ...rows];
     for (const scanned of scans) this.advance(chosen.get(scanned.partition)!, scanned);
     this.lanes = this.lanes.filter((lane) => lane.from < lane.upTo);
     this.found.sort(
-      (one, other) => this.rank(one.time - other.time) || one.partition - other.partition || this.rank(one.offset - other.offset),
+      (one, other) =>
+        this.rank(this.timeOf(one) - this.timeOf(other)) ||
+        this.rank(one.time - other.time) ||
+        one.partition - other.partition ||
+        this.rank(one.offset - other.offset),
     );
   }
 
@@ -140,7 +153,42 @@ export class Scan {
     const last = this.found[kept - 1];
     if (!last) return;
     this.found = this.found.slice(0, kept);
-    this.lanes = this.lanes.filter((lane) => lane.frontier < this.rank(last.time));
+    this.lanes = this.lanes.filter((lane) => lane.frontier < this.rank(this.timeOf(last)));
+  }
+
+  /** Yields every match from the scan's position to the present end, in the order of partitions and offsets. */
+  async *everyMatch(signal: AbortSignal): AsyncGenerator<MessageRow[]> {
+    const all = new Scan(this.options);
+    await all.discover(signal);
+
+    const [failure] = all.failures;
+    if (failure) throw new Error(`Partition ${failure[0]} could not be read: ${failure[1]}.`);
+
+    for (const { partition, from, upTo } of all.lanes) {
+      for (let next = from; next < upTo;) {
+        const { rows, scans } = await all.read(`${partition}:${next}:${upTo}`, signal);
+        const scanned = scans[0]!;
+        if (scanned.error) throw new Error(`Partition ${partition} could not be read: ${scanned.error}.`);
+
+        next = scanned.is_at_end ? upTo : scanned.next;
+        yield rows;
+      }
+    }
+  }
+
+  private async read(ranges: string, signal: AbortSignal): Promise<MessageSlice> {
+    const { name, from, number = 0, search: filter, condition, transactions, formats } = this.options;
+    const zone = condition && Intl.DateTimeFormat().resolvedOptions().timeZone;
+    const query = { name, id: this.topicId, filter, condition, zone, transactions, ...formats, ranges };
+    const slice = await get<MessageSlice>("messages", query, signal);
+    signal.throwIfAborted();
+
+    // Records with earlier timestamps can follow the first one of a time.
+    return from === "time" ? { ...slice, rows: slice.rows.filter((it) => it.time >= number) } : slice;
+  }
+
+  private timeOf(row: MessageRow): number {
+    return this.arrivals.get(row) ?? row.time;
   }
 
   /** Converts a time or an offset to a number that is lower for records that are shown earlier. */
@@ -164,7 +212,8 @@ export class Scan {
     this.offsetsRead += reached - window.next;
     if (reached > window.next) window.requests++;
     window.next = reached;
-    if (times) window.rank = this.isBackwards ? (window.rank ?? -times[0]) : times[1];
+    if (lane.arrival != null) window.rank = -lane.arrival;
+    else if (times) window.rank = this.isBackwards ? (window.rank ?? -times[0]) : times[1];
 
     // A large window has run into many matches. Reading it to its end would collect far more than a page.
     if (window.matches > WINDOW_MATCHES_MAX && window.upTo - reached > WINDOW_MATCHES_MAX) {

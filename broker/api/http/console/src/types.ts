@@ -1,12 +1,5 @@
 // Generated from Rust. To update it, run: UPDATE_EXPECT=1 cargo test --workspace --lib console::typescript
 
-export type AclBatch = { acls: Array<AclFields>, };
-
-/**
- * An ACL, as it is listed, created and deleted.
- */
-export type AclFields = { principal: string, permission: string, operation: string, hosts: string, resource: string, pattern: string, name: string, };
-
 export type AclSummary = { total: number, enforced: boolean, };
 
 /**
@@ -101,7 +94,11 @@ export type BrokerOverview = { node: number, address: string, up: boolean, repor
 /**
  * The advertised address of each Kafka listener.
  */
-kafka: { [key in string]: string }, rack: string | null, cordoned: boolean, leader_priority: number, };
+kafka: { [key in string]: string }, rack: string | null, cordoned: boolean,
+/**
+ * Whether an operator has drained the broker, so that the balancer moves no replica to it.
+ */
+drained: boolean, leader_priority: number, };
 
 export type BrokerReplicaRow = { topic: string, partition: number, leads: boolean, witness: boolean, in_sync: boolean, bytes: number | null,
 /**
@@ -197,15 +194,6 @@ first: number, text: string, };
 
 export type Forecast = { node: number, liveness: string, before: Load, after: Load, };
 
-/**
- * A consumer group's samples, oldest first. The field names are part of the protocol between brokers.
- */
-export type GroupHistory = { group: string, members: number,
-/**
- * The number of partitions with a committed offset.
- */
-partitions: number, samples: Array<GroupSample>, };
-
 export type GroupListFacts = { total: number,
 /**
  * Whether every coordinator answered.
@@ -222,20 +210,11 @@ sees_all: boolean, };
 
 export type GroupMember = { id: string, client: string, host: string, partitions: number, };
 
-export type GroupPartition = { topic: string, partition: number, committed: number | null, end: number | null, lag: number | null, member: string | null, };
+export type GroupPartition = { topic: string, partition: number, committed: number | null, end: number | null, lag: number | null, uncommitted: number, deleted: number, member: string | null, };
 
-export type GroupRow = { name: string, state: string, type: string, members: number, coordinator: number, lag: number | null, lag_gap: LagGap | null, };
+export type GroupRow = { name: string, state: string, type: string, members: number, coordinator: number, lag: number | null, lag_gap: string | null, };
 
-/**
- * The sums of a consumer group's lags and committed offsets at one time.
- */
-export type GroupSample = {
-/**
- * Seconds since 1970.
- */
-time: number, lag: number, committed: number, };
-
-export type GroupSummary = { state: string, members: Array<GroupMember>, lag: number | null, lag_gap: LagGap | null, total: number, topics: Array<string>, may_reset: boolean, may_delete: boolean, };
+export type GroupSummary = { state: string, members: Array<GroupMember>, lag: number | null, lag_gap: string | null, total: number, topics: Array<string>, may_reset: boolean, may_delete: boolean, };
 
 /**
  * One broker's measurements of one interval. The field names are part of the protocol between brokers.
@@ -325,11 +304,6 @@ is_key_whole: boolean, value: string | null, size: number | null, revision: numb
  */
 items: number | null, };
 
-/**
- * The reason why a lag omits some partitions. If several apply, the last one is reported.
- */
-export type LagGap = "uncommitted" | "unmeasured" | "hidden";
-
 export type LeaderTransfer = { leader: number, preferred: number, };
 
 export type LeaseRow = { id: string, ttl: number, granted: number, keys: number, first_key: string | null, };
@@ -378,7 +352,7 @@ export type LinkDetails = { total: number, link: LinkRow | null, problems: Array
 
 export type LinkProblem = { severity: string, resource: string, message: string, next_step: string, };
 
-export type LinkRow = { name: string, source: Array<string>, rate: number | null, state: string, topics: number, partitions: number, stopped: number, retrying: number, unknown: number, problems: number, lag: number, lag_ms: number | null, };
+export type LinkRow = { name: string, source: Array<string>, rate: number | null, state: string, topics: number, partitions: number, stopped: number, retrying: number, unknown: number, problems: number, lag: number, lag_ms: number | null, verdict: { tone: "good" | "info" | "warn" | "bad", title: string, detail: string } | null, };
 
 export type LinkedPartition = { topic: string, partition: number, state: string, copied_end: number | null, lag: number | null, lag_ms: number | null, problem: LinkProblem | null, };
 
@@ -445,28 +419,10 @@ topic: string, partition: number, from: Array<number>, to: Array<number>, bytes:
  */
 export type NewBatch = { partition: number, records: Array<RecordContent>, };
 
-export type NewOffsets = {
-/**
- * Triples of topic, partition and offset.
- */
-offsets: Array<[string, number, number]>, };
-
-export type NewPassword = { password: string, };
-
 /**
  * A record to produce. Its key, value and header values are in base64.
  */
 export type NewRecord = { partition: number, key: string | null, value: string | null, headers: Array<[string, string | null]>, };
-
-export type NewTopic = {
-/**
- * 0 selects the broker's default.
- */
-partitions: number,
-/**
- * 0 selects the broker's default.
- */
-replication: number, configs: { [key in string]: string }, };
 
 /**
  * A problem or a warning of the health check.
@@ -480,12 +436,6 @@ export type PartitionRow = { partition: number, leader: number | null, term: num
  * The last stable offset.
  */
 stable: number | null, replicas: Array<ReplicaCell>, };
-
-export type PartitionTotal = { total: number, };
-
-export type Plan = { moves: Array<Move>, moves_total: number, bytes_total: number, brokers: Array<Forecast>, };
-
-export type PlannedOffset = { topic: string, partition: number, current: number | null, new: number, end: number, };
 
 export type ProducedAt = { partition: number, offset: number, };
 
@@ -504,16 +454,6 @@ aborted_transactions: number,
  * The offsets that the source has beyond the copy.
  */
 late_records: number, };
-
-export type QuotaChange = {
-/**
- * The entity's names by type. A null name is the default for that type.
- */
-entity: { [key in string]: string | null }, key: string,
-/**
- * `None` removes the quota.
- */
-rate: number | null, };
 
 export type QuotaRow = {
 /**
@@ -534,11 +474,13 @@ sees_all: boolean, };
 /**
  * A group that reads a topic, with its lag in that topic.
  */
-export type ReaderRow = { name: string, state: string, members: number, lag: number | null, lag_gap: LagGap | null, is_share: boolean, };
+export type ReaderRow = { name: string, state: string, members: number, lag: number | null, lag_gap: string | null, is_share: boolean, };
 
 export type ReassignmentRow = { topic: string, partition: number, adding: Array<number>, removing: Array<number>, bytes: number | null, copied: number | null, };
 
 export type Rebalance = { started_at: number, requested: boolean, state: string, moves_done: number, bytes_done: number, moves: Array<Move>, moves_total: number, bytes_total: number, brokers: Array<Forecast>, };
+
+export type RebalancePlan = { moves: Array<Move>, moves_total: number, bytes_total: number, brokers: Array<Forecast>, };
 
 /**
  * The result of a dry run.
@@ -555,12 +497,6 @@ export type RecordContent = {
 timestamp: number | null, key: string | null, value: string | null, headers: Array<[string, string | null]>, };
 
 export type RecordCursor = { cursor: string, is_at_end: boolean, remarks: Array<string>, };
-
-export type RecordDeletion = {
-/**
- * Pairs of a partition and the first offset to keep in it.
- */
-up_to: Array<[number, number]>, };
 
 export type RecordOutcome = "committed" | "aborted" | "open" | "unknown";
 
@@ -583,8 +519,6 @@ export type ReplicaCell = { node: number, up: boolean, in_sync: boolean, witness
  * `stable` is the last stable offset, which older brokers omit.
  */
 export type ReplicaLogState = { term: number, last: number, commit: number, durable: number, start: number, end: number, stable: number | null, bytes: number, } | { closed: string, };
-
-export type ResetPlan = { rows: Array<PlannedOffset>, };
 
 export type RestoreOrder = { backup: string, new_name: string, with_groups: boolean, dry_run: boolean, };
 
@@ -640,12 +574,6 @@ export type ShareConfig = { name: string, value: string, default: string, is_set
  */
 choices: Array<string>, };
 
-export type ShareConfigChange = { name: string,
-/**
- * Null restores the default.
- */
-value: string | null, };
-
 export type ShareConfigList = { rows: Array<ShareConfig>, may_alter: boolean, };
 
 export type ShareListFacts = { total: number,
@@ -658,9 +586,9 @@ export type ShareMember = { id: string, client: string, host: string, topics: Ar
 
 export type SharePartition = { topic: string, partition: number, start: number, backlog: number | null, in_flight: number, delayed: number, pending_dead_letters: number, oldest_ms: number | null, };
 
-export type ShareRow = { name: string, members: number, backlog: number | null, backlog_gap: LagGap | null, dead_letter_topic: string | null, sees_configs: boolean, };
+export type ShareRow = { name: string, members: number, backlog: number | null, backlog_gap: string | null, dead_letter_topic: string | null, sees_configs: boolean, };
 
-export type ShareSummary = { rows: Array<SharePartition>, total: number, members: Array<ShareMember>, topics: Array<string>, backlog: number | null, backlog_gap: LagGap | null, dead_letter_topic: string | null, sees_configs: boolean, may_reset: boolean, may_delete: boolean, };
+export type ShareSummary = { rows: Array<SharePartition>, total: number, members: Array<ShareMember>, topics: Array<string>, backlog: number | null, backlog_gap: string | null, dead_letter_topic: string | null, sees_configs: boolean, may_reset: boolean, may_delete: boolean, };
 
 /**
  * A key or value as it is displayed. JSON stays text, so that the browser cannot round its numbers.
@@ -734,6 +662,10 @@ tiered: boolean, table: boolean,
  */
 link: string | null, restoring: boolean,
 /**
+ * Whether a restore has created the topic, and is complete.
+ */
+restored: boolean,
+/**
  * The reason why clients cannot write to the topic.
  */
 read_only: string | null, };
@@ -753,6 +685,8 @@ export type TransactionSummary = { total: number, state: string, producer: strin
  * Whether the viewer may describe every topic of the transaction.
  */
 sees_all: boolean, };
+
+export type TroubledGroup = { name: string, lag: number, title: string, detail: string, };
 
 /**
  * A key or value as it was typed. JSON stays text, so that the browser cannot round its numbers.
@@ -781,3 +715,185 @@ export type VisibleTotal = { total: number,
  * Whether missing permissions may hide further rows.
  */
 may_hide: boolean, };
+
+export type AclText = {
+principal: string,
+permission: string,
+operation: string,
+hosts: string,
+resource: string,
+pattern: string,
+name: string,
+};
+
+export type AddPartitions = {
+name: string,
+total: number,
+};
+
+export type Blocker = {
+topic: string,
+partition: number,
+last_stable_offset: number,
+is_waiting: boolean,
+transactional_id?: string,
+message: string,
+next_step: string,
+};
+
+export type Change = {
+create_topic?: CreateTopic,
+alter_topic?: ChangeConfigs,
+add_partitions?: AddPartitions,
+delete_topic?: DeleteTopic,
+delete_records?: DeleteRecords,
+reset_offsets?: ResetOffsets,
+delete_group?: DeleteGroup,
+alter_group?: ChangeConfigs,
+create_acl?: AclText,
+delete_acl?: AclText,
+set_quota?: SetQuota,
+create_user?: UserPassword,
+set_password?: UserPassword,
+delete_user?: string,
+abort_transaction?: string,
+state: string,
+};
+
+export type ChangeConfigs = {
+name: string,
+set: Record<string, string>,
+reset: Array<string>,
+};
+
+export type ChangesReply = {
+error?: { message: string },
+refused_change: number,
+refused_field: string,
+fault: "FAULT_UNSPECIFIED" | "OUTDATED" | "INVALID_ARGUMENT" | "INVALID_STATE" | "NOT_FOUND" | "ALREADY_EXISTS" | "UNKNOWN_PARTITION" | "PARTIAL_WILDCARD" | "WILDCARD_ENTITY" | "UNKNOWN_GROUP",
+plans: Array<Plan>,
+};
+
+export type CheckTimestampReply = {
+error?: { message: string },
+warning?: string,
+};
+
+export type CreateTopic = {
+name: string,
+partitions: number,
+replication: number,
+configs: Record<string, string>,
+if_not_exists: boolean,
+};
+
+export type DeleteGroup = {
+group: string,
+is_share: boolean,
+topic?: string,
+};
+
+export type DeleteRecords = {
+selections: Array<Selection>,
+};
+
+export type DeleteTopic = {
+name: string,
+if_exists: boolean,
+};
+
+export type DescribeLagReply = {
+error?: { message: string },
+partitions: Array<PartitionLag>,
+lag?: number,
+lag_gap?: string,
+uncommitted_records: number,
+deleted_records: number,
+lag_ms?: number,
+is_lag_ms_partial: boolean,
+blockers: Array<Blocker>,
+verdict?: Verdict,
+samples: Array<LagSample>,
+produced_rate?: number,
+committed_rate?: number,
+};
+
+export type LagSample = {
+time: number,
+lag: number,
+uncommitted_records: number,
+};
+
+export type OffsetChange = {
+topic: string,
+partition: number,
+from?: number,
+to: number,
+end: number,
+outcome: "PLANNED" | "DONE" | "NOTHING_TO_DO" | "FAILED" | "UNKNOWN" | "SKIPPED",
+};
+
+export type PartitionLag = {
+topic: string,
+partition: number,
+committed_offset?: number,
+metadata: string,
+start_offset?: number,
+end_offset?: number,
+lag?: number,
+uncommitted_records: number,
+deleted_records: number,
+member_id?: string,
+};
+
+export type Plan = {
+change?: Change,
+outcome: "PLANNED" | "DONE" | "NOTHING_TO_DO" | "FAILED" | "UNKNOWN" | "SKIPPED",
+summary: string,
+losses: Array<string>,
+warnings: Array<string>,
+deletes_records: boolean,
+records?: number,
+offsets: Array<OffsetChange>,
+partitions: number,
+error?: { message: string },
+};
+
+export type QuotaEntityPart = {
+entity_type: string,
+name?: string,
+};
+
+export type ResetOffsets = {
+group: string,
+is_share: boolean,
+is_new: boolean,
+selections: Array<Selection>,
+};
+
+export type Selection = {
+topics: Array<string>,
+partitions: Array<number>,
+start?: boolean,
+end?: boolean,
+offset?: number,
+time_ms?: number,
+shift?: number,
+};
+
+export type SetQuota = {
+entity: Array<QuotaEntityPart>,
+key: string,
+rate?: string,
+};
+
+export type UserPassword = {
+name: string,
+password: string,
+};
+
+export type Verdict = {
+tone: "INFO" | "GOOD" | "WARN" | "BAD",
+title: string,
+detail: string,
+};

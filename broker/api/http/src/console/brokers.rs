@@ -1,22 +1,23 @@
 //! The brokers' history, configs, replicas and settings, and the reassignments that drain them.
 
 use super::balancer::mark_drained;
+use super::refuse;
 use super::{
     Action, Done, ViewQuery, ViewResult, Viewer, done, list_view, listing, not_found, unavailable,
 };
 use crate::json::{HttpError, JsonBody};
 use crate::limits::{DRAIN_STEP_TIME, ROWS_MAX};
 use axum::Json;
-use raftline_collections::CollectOrdered;
-use raftline_proto::ids::{NodeId, PartitionIndex};
+use raftline_admin::operations::balancer::Configure;
+use raftline_admin::operations::cluster::{CordonBroker, MovePartition, PrioritizeBroker};
+use raftline_proto::api::{self, ReplicaStatus};
+use raftline_proto::balancer_api::ConfigureRequest;
+use raftline_proto::ids::NodeId;
 use raftline_proto::metadata::PartitionRecord;
 use raftline_services::inquiry::Inquiry;
 use raftline_services::inquiry::documents::{BrokerConfig, ReplicaLogState};
-use raftline_shard::controller::broker_configs::{CORDONED_LOG_DIRS, LEADER_PRIORITY};
 use raftline_shard::image::MetadataImage;
-use raftline_shard::types::{ControllerCommand, Pinning};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
 
 /// The settings of a broker to change. An absent field keeps its value.
 #[derive(Deserialize)]
@@ -147,77 +148,81 @@ pub(super) async fn alter(
     Action(viewer, query): Action,
     JsonBody(change): JsonBody<BrokerChange>,
 ) -> Done {
-    let cordon = change
-        .cordoned
-        .map(|is_cordoned| (CORDONED_LOG_DIRS.name, is_cordoned.then(|| "*".to_owned())));
-    let priority = change
-        .leader_priority
-        .map(|priority| (LEADER_PRIORITY.name, Some(priority.to_string())));
-    let configs = cordon
-        .into_iter()
-        .chain(priority)
-        .map(|(name, value)| (name.to_owned(), value))
-        .collect_map();
+    let node = find_broker(&viewer, &query)?.0;
 
-    let node = find_broker(&viewer, &query)?;
-    viewer
-        .execute(ControllerCommand::AlterBroker { node, configs })
-        .await
-        .map(done)
+    // The priority comes first, because only it can be invalid.
+    if let Some(leader_priority) = change.leader_priority {
+        refuse(
+            viewer
+                .call(PrioritizeBroker(api::PrioritizeBrokerRequest {
+                    node,
+                    leader_priority,
+                }))
+                .await?
+                .error,
+        )?;
+    }
+
+    if let Some(cordoned) = change.cordoned {
+        refuse(
+            viewer
+                .call(CordonBroker(api::CordonBrokerRequest { node, cordoned }))
+                .await?
+                .error,
+        )?;
+    }
+
+    Ok(done(()))
 }
 
-/// Lists the reassignments in progress, with the log sizes of the leader and of the slowest new replica.
+/// Lists the reassignments in progress, with the size of the leader's log and the part that the slowest new replica has.
 pub(super) async fn moves(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
-    let broker = &viewer.broker;
     let image = viewer.broker.view.image();
     let (total, shown) = query.window(partitions(&image).filter(|(.., record)| record.is_moving()));
-    let nodes: BTreeSet<NodeId> = shown
-        .iter()
-        .flat_map(|(.., record)| record.replicas.clone())
-        .collect_set();
-
-    let inquiry = Inquiry::Replicas(shown.iter().map(|(.., record)| record.group.0).collect());
-    let logs = broker
-        .forwarder
-        .inquire_all::<Vec<Option<ReplicaLogState>>>(nodes, &inquiry)
+    let records: Vec<_> = shown.iter().map(|(.., record)| *record).collect();
+    let statuses = viewer
+        .admin
+        .leader_statuses(&viewer.context, &records)
         .await;
+
     let rows = shown
-        .iter()
-        .enumerate()
-        .map(|(nth, (topic, partition, record))| {
-            let bytes = |node: NodeId| match logs.get(&node)?.as_ref().ok()?.get(nth)? {
-                Some(ReplicaLogState::Open { bytes, .. }) => Some(*bytes),
-                Some(ReplicaLogState::Closed { .. }) | None => None,
-            };
+        .into_iter()
+        .zip(statuses)
+        .map(|((topic, partition, record), status)| {
+            let status = status.unwrap_or_default();
 
             ReassignmentRow {
-                topic: (*topic).to_owned(),
-                partition: *partition,
-                adding: record
-                    .reported_adding()
-                    .map(NodeId::get)
-                    .collect::<Vec<_>>(),
-                removing: record
-                    .reported_removing()
-                    .map(NodeId::get)
-                    .collect::<Vec<_>>(),
-                bytes: broker
-                    .view
-                    .leader(record.group)
-                    .and_then(|known| bytes(known.leader?)),
-                copied: record.adding().map(bytes).min().flatten(),
+                topic: topic.to_owned(),
+                partition,
+                adding: record.reported_adding().map(NodeId::get).collect(),
+                removing: record.reported_removing().map(NodeId::get).collect(),
+                bytes: status.log_bytes,
+                copied: record
+                    .adding()
+                    .map(|node| copied_bytes(&status, node))
+                    .min()
+                    .flatten(),
             }
         });
 
     Ok(listing(rows, total))
 }
 
+/// Lets the balancer move replicas to a drained broker again.
+pub(super) async fn undrain(Action(viewer, query): Action) -> Done {
+    let request = ConfigureRequest {
+        unmark_drained: Some(find_broker(&viewer, &query)?.0),
+        ..ConfigureRequest::default()
+    };
+
+    Ok(done(viewer.call(Configure(request)).await?))
+}
+
 pub(super) async fn cancel_move(Action(viewer, query): Action) -> Done {
     let partition = query.partition.and_then(|index| index.try_into().ok());
     let partition =
         partition.ok_or_else(|| HttpError::malformed("the parameter `partition` is missing"))?;
-    viewer
-        .execute(placement(query.name, partition, Vec::new()))
+    move_partition(&viewer, query.name, partition, Vec::new())
         .await
         .map(done)
 }
@@ -267,9 +272,10 @@ pub(super) async fn drain(Action(viewer, query): Action) -> Done<DrainProgress> 
     let steps = plan.moves.into_iter();
     let items = steps.take_while(|_| clock.monotonic() < until).map(|step| {
         let subject = (step.topic.clone(), step.partition);
-        let replicas = step.to.into_iter().map(NodeId).collect();
-        let command = placement(step.topic, step.partition, replicas);
-        slots.item(subject, viewer.execute(command))
+        slots.item(
+            subject,
+            move_partition(&viewer, step.topic, step.partition, step.to),
+        )
     });
 
     let mut started: u64 = 0;
@@ -285,21 +291,36 @@ pub(super) async fn drain(Action(viewer, query): Action) -> Done<DrainProgress> 
     }))
 }
 
+/// Returns the part of a leader's log that a follower has received. The follower's own log stays empty until it has all
+/// sealed segments.
+fn copied_bytes(leader: &ReplicaStatus, node: NodeId) -> Option<u64> {
+    let follower = leader
+        .followers
+        .iter()
+        .find(|follower| follower.node == node.0 && follower.alive)?;
+    Some(leader.log_bytes?.saturating_sub(follower.bytes_behind))
+}
+
 fn whole_list(rows: Vec<impl Serialize>) -> String {
     let total = rows.len();
     listing(rows, total)
 }
 
-/// Builds the command that starts a reassignment. An empty list of replicas cancels one.
-fn placement(name: String, partition: u32, replicas: Vec<NodeId>) -> ControllerCommand {
-    let index = PartitionIndex(partition);
-    ControllerCommand::PlacePartition {
-        name,
-        index,
+/// Starts a reassignment. An empty list of replicas cancels one.
+async fn move_partition(
+    viewer: &Viewer,
+    topic: String,
+    partition: u32,
+    replicas: Vec<u32>,
+) -> Result<(), HttpError> {
+    let request = api::MovePartitionRequest {
+        topic,
+        partition,
         replicas,
         witness: None,
-        pinning: Pinning::Unchanged,
-    }
+        pinning: api::Pinning::Unchanged.into(),
+    };
+    refuse(viewer.call(MovePartition(request)).await?.error)
 }
 
 fn partitions(image: &MetadataImage) -> impl Iterator<Item = (&str, u32, &PartitionRecord)> {

@@ -1,15 +1,17 @@
-//! Changes a topic's configs, and transfers a partition's leadership.
+//! Passes the pages' changes to the table of operations, and transfers a partition's leadership.
 
-use super::{Done, Empty, ViewQuery, Viewer, not_found, unavailable};
+use super::{Action, event_stream, protobuf_json, refuse};
+use super::{Done, ViewQuery, Viewer, not_found, unavailable};
 use crate::json::{HttpError, JsonBody, QueryParams};
+use axum::http::StatusCode;
+use axum::response::Response;
 use axum::{Extension, Json};
-use raftline_proto::access::Operation;
-use raftline_services::cluster::TopicError;
-use raftline_services::cluster::configs::{ConfigChange, ConfigOwner};
+use raftline_admin::operations::management::{ApplyChanges, PlanChanges};
+use raftline_proto::management::{ChangesReply, Fault};
 use raftline_services::leadership::TransferFailure;
 use raftline_shard::controller::broker_configs::preferred_leader;
 use serde::Serialize;
-use std::collections::BTreeMap;
+use serde_json::Value;
 
 #[derive(Serialize)]
 #[cfg_attr(test, derive(ts_rs::TS))]
@@ -18,28 +20,38 @@ pub(super) struct LeaderTransfer {
     preferred: u32,
 }
 
-/// Changes a topic's configs. A null value resets a config to its default.
-pub(super) async fn alter_topic(
-    Extension(viewer): Extension<Viewer>,
-    QueryParams(query): QueryParams<ViewQuery>,
-    JsonBody(configs): JsonBody<BTreeMap<String, Option<String>>>,
-) -> Done {
-    let topic = viewer.topic(Operation::AlterConfigs, &query.name)?;
-    let changes = configs
-        .into_iter()
-        .map(|(name, value)| (name, value.map_or(ConfigChange::Reset, ConfigChange::Set)))
-        .collect();
+/// Describes the effects of changes.
+pub(super) async fn plan(
+    Action(viewer, _): Action,
+    JsonBody(body): JsonBody<Value>,
+) -> Result<Response, HttpError> {
+    let request = protobuf_json::parse("ChangesRequest", body)?;
+    respond(viewer.call(PlanChanges(request)).await?)
+}
 
-    match viewer
-        .broker
-        .cluster
-        .alter_configs(ConfigOwner::Topic(&topic.name), changes, false)
-        .await
-    {
-        Ok(()) => Ok(Json(Empty {})),
-        Err(TopicError::Refused(refused)) => Err(HttpError::unprocessable(422, refused.text)),
-        Err(_) => Err(not_found("the topic no longer exists")),
+/// Makes changes.
+pub(super) async fn apply(
+    Action(viewer, _): Action,
+    JsonBody(body): JsonBody<Value>,
+) -> Result<Response, HttpError> {
+    let request = protobuf_json::parse("ChangesRequest", body)?;
+    respond(viewer.call(ApplyChanges(request)).await?)
+}
+
+fn respond(mut reply: ChangesReply) -> Result<Response, HttpError> {
+    if reply.fault() == Fault::Outdated {
+        return Err(HttpError::new(
+            StatusCode::CONFLICT,
+            409,
+            reply.error.unwrap_or_default().message,
+        ));
     }
+
+    refuse(reply.error.take())?;
+    Ok(event_stream::document(protobuf_json::render(
+        "ChangesReply",
+        &reply,
+    )))
 }
 
 /// Transfers a partition's leadership to the most suitable other replica, and responds once that replica leads. The

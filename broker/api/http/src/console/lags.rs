@@ -8,9 +8,9 @@ use crate::json::HttpError;
 use crate::limits::{
     LAG_AGE_MAX, LAG_GROUPS_AT_ONCE, LAG_GROUPS_MAX, LAG_OFFSETS_MAX, LAG_SURVEY_TIMEOUT,
 };
+use raftline_admin::lag::{Lag, LagGap};
 use raftline_collections::Order;
 use raftline_proto::access::{Operation, Resource};
-use serde::Serialize;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
@@ -19,27 +19,6 @@ pub(super) type LagSurvey = BTreeMap<String, TopicLags>;
 
 /// One group's lag, by topic.
 pub(super) type TopicLags = BTreeMap<String, Lag>;
-
-/// A sum over partitions.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Lag {
-    /// `None` if no partition's lag is known.
-    pub records: Option<u64>,
-    pub gap: Option<LagGap>,
-}
-
-/// The reason why a lag omits some partitions. If several apply, the last one is reported.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-#[cfg_attr(test, derive(ts_rs::TS))]
-#[serde(rename_all = "snake_case")]
-pub(super) enum LagGap {
-    /// An assigned partition has records, but no committed offset.
-    Uncommitted,
-    /// A broker did not answer, or the survey reached a limit.
-    Unmeasured,
-    /// The viewer may not describe the group, or one of its topics.
-    Hidden,
-}
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum GroupKind {
@@ -52,31 +31,6 @@ pub(super) enum GroupKind {
 pub(super) struct SurveyedGroup {
     pub name: String,
     pub members: u32,
-}
-
-impl Lag {
-    pub fn measured(records: Option<u64>) -> Self {
-        Self {
-            records,
-            gap: records.is_none().then_some(LagGap::Unmeasured),
-        }
-    }
-
-    pub const fn unknown(gap: LagGap) -> Self {
-        Self {
-            records: None,
-            gap: Some(gap),
-        }
-    }
-
-    pub fn include(&mut self, other: Self) {
-        self.records = self
-            .records
-            .into_iter()
-            .chain(other.records)
-            .reduce(u64::saturating_add);
-        self.gap = self.gap.max(other.gap);
-    }
 }
 
 /// Returns a survey that covers the groups whose names contain `filter`. `all` must not depend on the viewer.

@@ -21,6 +21,13 @@ struct LinkRow {
     problems: u32,
     lag: u64,
     lag_ms: Option<u64>,
+    #[cfg_attr(
+        test,
+        ts(
+            type = r#"{ tone: "good" | "info" | "warn" | "bad", title: string, detail: string } | null"#
+        )
+    )]
+    verdict: Option<pb::LinkVerdict>,
 }
 
 #[derive(Serialize)]
@@ -119,6 +126,7 @@ fn overview(link: &pb::LinkOverview) -> LinkRow {
         problems: link.problems,
         lag: link.lag,
         lag_ms: link.lag_ms,
+        verdict: link.verdict.clone(),
     }
 }
 

@@ -1,20 +1,19 @@
-//! Lists, describes, resets and deletes share groups.
+//! Lists and describes share groups.
 
-use super::lags::{self, GroupKind, Lag, LagGap, LagSurvey, SurveyedGroup, TopicLags};
-use super::offsets::{self, NewOffsets};
-use super::{
-    Action, Body, Done, ViewQuery, ViewResult, Viewer, done, list_view, not_found, unavailable,
-};
+use super::lags::{self, GroupKind, LagSurvey, SurveyedGroup, TopicLags};
+use super::{ViewQuery, ViewResult, Viewer, list_view, not_found, unavailable};
 use crate::json::HttpError;
 use crate::limits::LAG_PARTITIONS_MAX;
 use futures_util::future::join_all;
+use raftline_admin::lag::{Lag, LagGap};
 use raftline_collections::CollectOrdered;
 use raftline_proto::access::{Operation, Resource};
 use raftline_proto::ids::GroupId;
 use raftline_proto::metadata::PartitionRecord;
-use raftline_proto::shares::{Code, Description, Failure, LogPosition, Partition};
+use raftline_proto::shares::{Code, Description, Failure, LogPosition};
 use raftline_proto::transactions::Isolation;
 use raftline_services::inquiry::json_text;
+use raftline_services::limits::FORWARD_TIMEOUT;
 use raftline_services::shares::PartitionStatus;
 use raftline_shard::image::MetadataImage;
 use serde::Serialize;
@@ -26,7 +25,7 @@ struct ShareRow {
     name: String,
     members: u32,
     backlog: Option<u64>,
-    backlog_gap: Option<LagGap>,
+    backlog_gap: Option<&'static str>,
     dead_letter_topic: Option<String>,
     sees_configs: bool,
 }
@@ -47,7 +46,7 @@ struct ShareSummary {
     members: Vec<ShareMember>,
     topics: BTreeSet<String>,
     backlog: Option<u64>,
-    backlog_gap: Option<LagGap>,
+    backlog_gap: Option<&'static str>,
     dead_letter_topic: Option<String>,
     sees_configs: bool,
     may_reset: bool,
@@ -100,7 +99,7 @@ pub(super) async fn list(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
     let rows = shown.into_iter().map(|(group, backlog)| ShareRow {
         members: group.members,
         backlog: backlog.records.or(backlog.gap.is_none().then_some(0)),
-        backlog_gap: backlog.gap,
+        backlog_gap: backlog.gap.map(LagGap::name),
         dead_letter_topic: dead_letter_topic(viewer, &group.name),
         sees_configs: viewer.may(Operation::DescribeConfigs, Resource::group(&group.name)),
         name: group.name,
@@ -163,53 +162,12 @@ pub(super) async fn describe(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
         members: members.collect(),
         topics: statuses.iter().map(|it| it.topic.clone()).collect_set(),
         backlog: backlog.records.or(backlog.gap.is_none().then_some(0)),
-        backlog_gap: backlog.gap,
+        backlog_gap: backlog.gap.map(LagGap::name),
         dead_letter_topic: dead_letter_topic(viewer, &query.name),
         sees_configs: viewer.may(Operation::DescribeConfigs, group),
         may_reset: viewer.may(Operation::Read, group),
         may_delete: viewer.may(Operation::Delete, group),
     }))
-}
-
-/// Computes the start offsets that a reset would set.
-pub(super) async fn preview_reset(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
-    viewer.require(Operation::Describe, Resource::group(&query.name))?;
-
-    let shares = &viewer.broker.shares;
-    let description = Box::pin(shares.describe(&query.name))
-        .await
-        .map_err(refusal)?;
-    let statuses = Box::pin(shares.statuses(&description)).await;
-    let current = statuses
-        .iter()
-        .map(|it| ((it.topic.clone(), it.partition.index), it.start_offset()))
-        .collect_map();
-
-    offsets::plan_reset(viewer, query, current).await
-}
-
-/// Sets the start offsets of a group that has no members.
-pub(super) async fn reset(Action(viewer, query): Action, body: Body<NewOffsets>) -> Done {
-    viewer.require(Operation::Read, Resource::group(&query.name))?;
-    let wanted = body?.0;
-    wanted.check_count()?;
-
-    let mut starts = Vec::new();
-    for (name, index, offset) in wanted.offsets {
-        let topic = viewer.topic(Operation::Read, &name)?;
-        if !usize::try_from(index).is_ok_and(|index| index < topic.partitions.len()) {
-            return Err(not_found(format!("there is no partition {name}/{index}")));
-        } else if i64::try_from(offset).is_err() {
-            return Err(HttpError::malformed("an offset must be less than 2^63"));
-        }
-
-        starts.push((Partition::new(topic.id, index), offset));
-    }
-
-    Box::pin(viewer.broker.shares.reset(&query.name, &starts))
-        .await
-        .map(done)
-        .map_err(refusal)
 }
 
 /// Lists all groups by name, including those that the viewer may not see.
@@ -255,7 +213,13 @@ pub(super) async fn measure(
         described.push((group, partitions));
     }
 
-    let found = offsets::bounds(viewer, missing.clone(), Isolation::ReadUncommitted).await;
+    let found = raftline_admin::offsets::bounds(
+        &viewer.broker,
+        &missing,
+        Isolation::ReadUncommitted,
+        FORWARD_TIMEOUT,
+    )
+    .await;
     for (record, range) in missing.into_iter().zip(found) {
         let log = range.map(|it| LogPosition {
             log_start: it.start,
@@ -280,14 +244,6 @@ pub(super) async fn measure(
     }
 
     offsets
-}
-
-pub(super) async fn delete(Action(viewer, query): Action) -> Done {
-    viewer.require(Operation::Delete, Resource::group(&query.name))?;
-    Box::pin(viewer.broker.shares.delete(&query.name))
-        .await
-        .map(done)
-        .map_err(refusal)
 }
 
 /// Returns the name of a group's dead-letter topic, if it has one and the viewer may see its configs.

@@ -2,7 +2,7 @@
 
 use super::{ViewQuery, ViewResult, Viewer, list_view, listing, not_found, unavailable};
 use crate::json::HttpError;
-use crate::limits::{INQUIRY_WAIT, LOCK_KEYS_MAX, ROWS_MAX, TABLE_VALUE_BYTES_MAX};
+use crate::limits::{LOCK_KEYS_MAX, ROWS_MAX, TABLE_VALUE_BYTES_MAX};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use raftline_collections::Order;
@@ -12,11 +12,9 @@ use raftline_proto::etcdserverpb::{
 };
 use raftline_proto::resp::reply::{RedisReply, decode_replies};
 use raftline_proto::resp::request::encode_command;
-use raftline_proto::table::UsageRequest;
 use raftline_services::inquiry::json_text;
 use raftline_services::tables::OpenError;
 use raftline_services::tables::pipeline::Pipeline;
-use raftline_shard::image::TopicImage;
 use raftline_shard::topic_configs::tables::{TableKind, quota_bytes};
 use raftline_tables::redis::commands;
 use raftline_tables::redis::limits::DATABASES;
@@ -126,7 +124,11 @@ pub(super) async fn list(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
     let slots = &viewer.broker.lists;
     let items = shown.into_iter().map(|(topic, kind)| {
         slots.item(&topic.name, async move {
-            (topic, kind, usage(viewer, topic, kind).await)
+            (
+                topic,
+                kind,
+                raftline_admin::inspection::usage::of_table(&viewer.broker, topic).await,
+            )
         })
     });
 
@@ -272,45 +274,6 @@ async fn lease_ids(viewer: &Viewer, query: &ViewQuery) -> Result<Vec<i64>, HttpE
         return Err(unexpected());
     };
     Ok(all.leases.into_iter().map(|lease| lease.id).collect())
-}
-
-/// Returns a table's number of keys and its size in bytes.
-async fn usage(
-    Viewer { broker, .. }: &Viewer,
-    topic: &TopicImage,
-    kind: TableKind,
-) -> Option<(u64, u64)> {
-    let mut keys = 0;
-    let mut bytes = 0;
-    for partition in &topic.partitions {
-        let deadline = broker.clock.after(INQUIRY_WAIT);
-        let part = if kind.is_redis() {
-            Box::pin(broker.tables.region_usage(partition, deadline))
-                .await
-                .map(|it| (it.keys, it.bytes))?
-        } else {
-            let request = TableOperation::Usage(UsageRequest {
-                linearizable: false,
-            });
-            let account = broker.budgets.responses.account(None);
-            let answer = Box::pin(broker.tables.ask(
-                partition.group,
-                request,
-                Some(deadline),
-                &account,
-            ))
-            .await;
-            let Ok(Outcome::Usage(it)) = answer.map(|answer| answer.outcome) else {
-                return None;
-            };
-            (it.keys, it.bytes)
-        };
-
-        keys += part.0;
-        bytes += part.1;
-    }
-
-    Some((keys, bytes))
 }
 
 async fn etcd_keys(

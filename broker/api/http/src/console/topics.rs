@@ -1,48 +1,26 @@
-//! The console's topic list, and the creation, growth and deletion of topics.
+//! The console's topic list, and the summary of a topic.
 
-use super::{
-    Action, Body, Done, ViewQuery, ViewResult, Viewer, VisibleTotal, done, list_view,
-    order_by_cached_key,
-};
-use crate::json::{HttpError, JsonBody};
+use super::{ViewQuery, ViewResult, Viewer, VisibleTotal, list_view, order_by_cached_key};
+use crate::json::HttpError;
 use crate::limits::USAGE_AGE_MAX;
 use raftline_admin::inspection::usage::TopicUsage;
 use raftline_collections::Order;
 use raftline_proto::access::{Operation, Resource};
 use raftline_proto::time::Monotonic;
-use raftline_services::inquiry::{Inquiry, json_text};
+use raftline_services::inquiry::json_text;
 use raftline_services::partitions::Writable;
 use raftline_shard::image::TopicImage;
 use raftline_shard::topic_configs::machines::machine_of;
 use raftline_shard::topic_configs::tables::is_table;
 use raftline_shard::topic_configs::tiers::is_tiered;
 use raftline_shard::topic_configs::{ConfigKey, effective};
-use raftline_shard::types::ControllerCommand;
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The usage of all topics by name, and when it was measured.
 pub(super) type UsageCache =
     tokio::sync::Mutex<Option<(Monotonic, Arc<BTreeMap<String, TopicUsage>>)>>;
-
-#[derive(Default, Deserialize)]
-#[cfg_attr(test, derive(ts_rs::TS))]
-#[serde(default, deny_unknown_fields)]
-pub(super) struct NewTopic {
-    /// 0 selects the broker's default.
-    partitions: u32,
-    /// 0 selects the broker's default.
-    replication: u32,
-    configs: BTreeMap<String, String>,
-}
-
-#[derive(Deserialize)]
-#[cfg_attr(test, derive(ts_rs::TS))]
-#[serde(deny_unknown_fields)]
-pub(super) struct PartitionTotal {
-    total: u32,
-}
 
 #[derive(Serialize)]
 #[cfg_attr(test, derive(ts_rs::TS))]
@@ -70,6 +48,8 @@ struct TopicTraits {
     /// The link that copies the topic.
     link: Option<String>,
     restoring: bool,
+    /// Whether a restore has created the topic, and is complete.
+    restored: bool,
     /// The reason why clients cannot write to the topic.
     read_only: Option<String>,
 }
@@ -204,61 +184,6 @@ pub(super) async fn describe(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
     }))
 }
 
-pub(super) async fn create(Action(viewer, query): Action, body: Body<NewTopic>) -> Done {
-    let Viewer {
-        broker, context, ..
-    } = &viewer;
-    broker.admission.require_create(context, &query.name)?;
-
-    let JsonBody(NewTopic {
-        partitions,
-        replication,
-        configs,
-    }) = body?;
-    let command = broker.cluster.create_topic_command(
-        query.name,
-        (partitions, replication),
-        configs,
-        Vec::new(),
-    );
-
-    viewer.execute(command).await.map(done)
-}
-
-pub(super) async fn add_partitions(
-    Action(viewer, query): Action,
-    body: Body<PartitionTotal>,
-) -> Done {
-    viewer.topic(Operation::Alter, &query.name)?;
-    let name = query.name;
-    let total = body?.0.total;
-    viewer
-        .execute(ControllerCommand::AddPartitions {
-            name,
-            total,
-            assignment: Vec::new(),
-        })
-        .await
-        .map(done)
-}
-
-/// Deletes a topic. With the parameter `id`, a topic that was recreated since the page loaded is not deleted.
-pub(super) async fn delete(Action(viewer, query): Action) -> Done {
-    viewer
-        .broker
-        .admission
-        .require_delete(&viewer.context, &query.name)?;
-
-    let id = query.topic_id()?;
-    viewer
-        .execute(ControllerCommand::DeleteTopic {
-            name: query.name,
-            id,
-        })
-        .await
-        .map(done)
-}
-
 fn traits(viewer: &Viewer, topic: &TopicImage) -> TopicTraits {
     let sees_configs = viewer.may(Operation::DescribeConfigs, Resource::topic(&topic.name));
 
@@ -267,6 +192,11 @@ fn traits(viewer: &Viewer, topic: &TopicImage) -> TopicTraits {
         table: is_table(&topic.configs),
         link: topic.linked_by().map(str::to_owned),
         restoring: topic.running_restore().is_some(),
+        restored: topic.running_restore().is_none()
+            && topic
+                .link
+                .as_ref()
+                .is_some_and(|link| link.restore.is_some()),
         read_only: Writable::of(topic).err().map(|reason| reason.to_string()),
     }
 }
@@ -291,28 +221,12 @@ async fn usage(
         return Arc::clone(known);
     }
 
-    let nodes: Vec<_> = broker.view.image().brokers.keys().copied().collect();
-    let answers = broker
-        .forwarder
-        .inquire_all::<BTreeMap<String, TopicUsage>>(nodes, &Inquiry::Usage)
-        .await;
-
-    let mut totals = BTreeMap::<String, TopicUsage>::new();
-    for (name, part) in answers.into_values().flatten().flatten() {
-        let total = totals.entry(name).or_default();
-        total.bytes += part.bytes;
-        total.remote_bytes += part.remote_bytes;
-        total.records += part.records;
-        total.rate += part.rate;
-    }
-
+    let totals = raftline_admin::inspection::usage::of_cluster(broker).await;
     Arc::clone(&cache.insert((broker.clock.monotonic(), Arc::new(totals))).1)
 }
 
 #[cfg(test)]
 pub(super) fn declare(types: &mut super::typescript::Declarations) {
-    types.add::<NewTopic>();
-    types.add::<PartitionTotal>();
     types.add::<TopicRow>();
     types.add::<TopicSummary>();
 }

@@ -1,6 +1,6 @@
-//! Lists, describes and aborts transactions.
+//! Lists and describes transactions.
 
-use super::{Action, Done, ViewQuery, ViewResult, Viewer, done, list_view, unavailable};
+use super::{ViewQuery, ViewResult, Viewer, list_view, unavailable};
 use crate::json::HttpError;
 use raftline_collections::Order;
 use raftline_coordinators::transactions::record::TransactionState;
@@ -115,22 +115,8 @@ pub(super) async fn describe(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
     ))
 }
 
-pub(super) async fn abort(Action(viewer, query): Action) -> Done {
-    viewer.require(Operation::Write, Resource::transactional_id(&query.name))?;
-    viewer
-        .broker
-        .transactions
-        .abort(&query.name)
-        .await
-        .map(done)
-        .map_err(refusal)
-}
-
 fn refusal(error: TransactionError) -> HttpError {
     match error {
-        TransactionError::InvalidState => {
-            HttpError::unprocessable(422, "nothing was aborted: no transaction is ongoing")
-        }
         error if error.is_retriable() => unavailable(error.message()),
         error => HttpError::unprocessable(422, error.message()),
     }

@@ -5,6 +5,7 @@
 #[path = "../../../../services/src/inquiry/documents.rs"]
 mod inspection;
 
+use prost_reflect::{Kind, MessageDescriptor};
 use std::any::{TypeId, type_name};
 use std::collections::{BTreeMap, BTreeSet};
 use ts_rs::{Config, TS, TypeVisitor};
@@ -43,6 +44,51 @@ impl Declarations {
         T::visit_generics(self);
     }
 
+    /// Declares a Protobuf message and its dependencies, in the form that `protobuf_json` reads and writes.
+    fn add_message(&mut self, message: &MessageDescriptor) {
+        let mut text = format!("export type {} = {{\n", message.name());
+
+        for field in message.fields() {
+            let mark = if field.supports_presence() { "?" } else { "" };
+            let field_type = match field.kind() {
+                Kind::Message(entry) if field.is_map() => {
+                    format!(
+                        "Record<string, {}>",
+                        self.type_of(&entry.map_entry_value_field().kind())
+                    )
+                }
+                kind if field.is_list() => format!("Array<{}>", self.type_of(&kind)),
+                kind => self.type_of(&kind),
+            };
+
+            text += &format!("{}{mark}: {field_type},\n", field.name());
+        }
+
+        self.by_name
+            .insert(format!("protobuf {}", message.name()), text + "};");
+    }
+
+    fn type_of(&mut self, kind: &Kind) -> String {
+        match kind {
+            // The browser has a type of this name.
+            Kind::Message(message) if message.name() == "Error" => "{ message: string }".to_owned(),
+            Kind::Message(message) => {
+                self.add_message(message);
+                message.name().to_owned()
+            }
+            Kind::Enum(values) => {
+                let names: Vec<_> = values
+                    .values()
+                    .map(|value| format!("{:?}", value.name()))
+                    .collect();
+                names.join(" | ")
+            }
+            Kind::Bool => "boolean".to_owned(),
+            Kind::String | Kind::Bytes => "string".to_owned(),
+            _ => "number".to_owned(),
+        }
+    }
+
     fn source(&self) -> String {
         let mut source = HEADER.to_owned();
 
@@ -75,10 +121,13 @@ fn the_pages_have_the_current_types() {
     types.add::<inspection::BrokerConfig>();
     types.add::<inspection::BrokerHistory>();
     types.add::<inspection::ClusterOverview>();
-    types.add::<inspection::GroupHistory>();
     types.add::<inspection::ReplicaLogState>();
     types.add::<crate::schemas::CompatibilityVerdict>();
     types.add::<crate::schemas::SchemaRegistration>();
+
+    for name in ["ChangesReply", "CheckTimestampReply", "DescribeLagReply"] {
+        types.add_message(&super::protobuf_json::descriptor(name));
+    }
 
     for declare in [
         super::access::declare,

@@ -1,8 +1,9 @@
 //! The console's views of brokers, partitions, configs, schemas, users and ACLs. Each shows only resources that the viewer
 //! may describe.
 
-use super::access::AclFields;
+use super::protobuf_json;
 use super::{ViewQuery, ViewResult, Viewer, VisibleTotal, list_view, listing, not_found};
+use raftline_admin::changes::access::acl_text;
 use raftline_collections::CollectOrdered;
 use raftline_config::security::AclMode;
 use raftline_proto::access::{Operation, Resource};
@@ -14,6 +15,7 @@ use raftline_services::schemas::settings::compatibility;
 use raftline_services::schemas::{self, Deleted, WhichVersion};
 use raftline_shard::topic_configs::{CONFIG_KEYS, ValidValues, effective};
 use serde::Serialize;
+use serde_json::value::RawValue;
 use std::collections::BTreeSet;
 
 #[derive(Serialize)]
@@ -329,7 +331,9 @@ pub(super) async fn acls(Viewer { broker, .. }: &Viewer, query: &ViewQuery) -> V
     let (total, shown) = query.window(image.access.acls.iter().filter(|it| {
         it.principal.contains(&query.filter) || it.pattern.name.contains(&query.filter)
     }));
-    let rows = shown.into_iter().map(AclFields::new);
+    let rows = shown.into_iter().map(|acl| {
+        RawValue::from_string(protobuf_json::render("AclText", &acl_text(acl))).expect("it is JSON")
+    });
 
     Ok(list_view(
         rows,

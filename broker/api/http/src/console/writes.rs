@@ -1,22 +1,24 @@
-//! Produces and deletes records. This broker authorises, validates and audits a request, and the leader executes it.
+//! Produces records. This broker authorises and validates a request, and the leader executes it.
 
 use super::codecs::in_turn;
-use super::offsets::by_leader;
 use super::records::explain;
-use super::{Action, Body, Done, Viewer, done, not_found, unavailable};
+use super::{Action, Body, Done, Viewer, not_found, unavailable};
+use super::{ViewQuery, ViewResult, protobuf_json, refuse};
 use crate::json::{HttpError, JsonBody};
-use crate::limits::{IMPORTED_RECORDS_MAX, ROWS_MAX};
+use crate::limits::IMPORTED_RECORDS_MAX;
 use axum::Json;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use raftline_admin::inspection::writes::{WriteFailure, WriteOutcome};
+use raftline_admin::offsets::by_leader;
+use raftline_admin::operations::management::CheckTimestamp;
 use raftline_proto::access::{Operation, QuotaKind};
 use raftline_proto::batch::{Builder, Codec, Header};
 use raftline_proto::ids::NodeId;
+use raftline_proto::management::CheckTimestampRequest;
 use raftline_proto::metadata::PartitionRecord;
 use raftline_proto::time::Timestamp;
-use raftline_services::audit::{self, Outcome, changes};
 use raftline_services::batches::scan::ScanBudget;
 use raftline_services::batches::{BatchRefusal, OVER_BUDGET, SCHEMAS_UNDECIDED};
 use raftline_services::inquiry::{Inquiry, InquiryError};
@@ -24,7 +26,6 @@ use raftline_services::partitions::Writable;
 use raftline_shard::image::TopicImage;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use serde_json::json;
 
 /// A record to produce. Its key, value and header values are in base64.
 #[derive(Deserialize)]
@@ -36,14 +37,6 @@ pub(super) struct NewRecord {
     value: Option<String>,
     #[serde(default)]
     headers: Vec<(String, Option<String>)>,
-}
-
-#[derive(Deserialize)]
-#[cfg_attr(test, derive(ts_rs::TS))]
-#[serde(deny_unknown_fields)]
-pub(super) struct RecordDeletion {
-    /// Pairs of a partition and the first offset to keep in it.
-    up_to: Vec<(usize, u64)>,
 }
 
 /// Records to produce to one partition, all or none.
@@ -126,7 +119,7 @@ pub(super) async fn produce_batch(
             BatchRefusal::OverBudget => unavailable(OVER_BUDGET),
         })?;
 
-    let leader = by_leader(&viewer, [partition]).into_keys().next();
+    let leader = by_leader(broker, [partition]).into_keys().next();
     let leader = leader.ok_or_else(|| {
         unavailable(
             "the record was not produced: the partition has no leader. Try again shortly. If this persists, \
@@ -156,93 +149,19 @@ pub(super) async fn produce_batch(
     }
 }
 
-/// Deletes the oldest records of up to `ROWS_MAX` partitions. Stops at the first leader that reports a failure.
-pub(super) async fn delete_records(
-    Action(viewer, query): Action,
-    body: Body<RecordDeletion>,
-) -> Done {
-    let topic = viewer.topic(Operation::Delete, &query.name)?;
-    let id = query.topic_id()?;
-    let wanted = body?.0.up_to;
-    Writable::of(&topic).map_err(|error| invalid(error.to_string()))?;
+/// Tells whether retention would delete a record with the timestamp `number` at once.
+pub(super) async fn check_timestamp(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
+    let request = CheckTimestampRequest {
+        topic: query.name.clone(),
+        time_ms: query
+            .number
+            .and_then(|time| time.try_into().ok())
+            .unwrap_or(i64::MAX),
+    };
 
-    if id.is_some_and(|id| id != topic.id) {
-        return Err(invalid(
-            "nothing was deleted, because the topic was recreated: load the page again",
-        ));
-    } else if wanted.len() > ROWS_MAX {
-        return Err(invalid(format!(
-            "nothing was deleted: one request may name at most {ROWS_MAX} partitions"
-        )));
-    }
-
-    let records = wanted
-        .iter()
-        .map(|(index, _)| find_partition(&topic, *index))
-        .collect::<Result<Vec<_>, _>>()?;
-    let led = by_leader(&viewer, records.iter().copied());
-    if led.values().map(Vec::len).sum::<usize>() < wanted.len() {
-        return Err(unavailable(
-            "nothing was deleted, because a partition has no leader: try again",
-        ));
-    }
-
-    for (leader, indexes) in led {
-        let ends = indexes
-            .iter()
-            .map(|nth| (records[*nth].group.0, wanted[*nth].1))
-            .collect();
-        let deletion = forward::<Vec<WriteOutcome>>(
-            &viewer,
-            leader,
-            Inquiry::DeleteRecords {
-                topic: topic.name.clone(),
-                ends,
-            },
-        );
-
-        let change = |nth: &usize| {
-            let details = json!({ "partition": wanted[*nth].0, "below": wanted[*nth].1 });
-            changes::one("delete-records", format!("topic:{}", topic.name), details)
-        };
-        let outcomes = audit::recorded(
-            || indexes.iter().flat_map(change).collect(),
-            deletion,
-            audited_outcome,
-        )
-        .await;
-        let outcomes = outcomes.unwrap_or_else(|failure| vec![Err(failure)]);
-
-        for (nth, outcome) in indexes.iter().zip(outcomes) {
-            let partition = wanted[*nth].0;
-            outcome.map_err(|failure| match failure {
-                WriteFailure::Rejected(why) => invalid(format!(
-                    "the records of partition {partition} were not deleted: {why}"
-                )),
-                WriteFailure::Unknown => unavailable(format!(
-                    "the deletion in partition {partition} was not confirmed: try again"
-                )),
-            })?;
-        }
-    }
-
-    Ok(done(()))
-}
-
-/// Returns one outcome for the deletions of one leader, which is unknown if only some of them succeeded.
-fn audited_outcome(outcomes: &Result<Vec<WriteOutcome>, WriteFailure>) -> Outcome {
-    match outcomes {
-        Ok(all) if all.iter().all(Result::is_ok) => Outcome::Done,
-        Ok(all)
-            if all
-                .iter()
-                .all(|it| matches!(it, Err(WriteFailure::Rejected(_)))) =>
-        {
-            Outcome::Failed
-        }
-        Err(WriteFailure::Rejected(_)) => Outcome::Failed,
-        Ok(_) | Err(WriteFailure::Unknown) => Outcome::Unknown,
-    }
+    let mut reply = viewer.call(CheckTimestamp(request)).await?;
+    refuse(reply.error.take())?;
+    Ok(protobuf_json::render("CheckTimestampReply", &reply))
 }
 
 async fn forward<T: DeserializeOwned>(
@@ -329,5 +248,4 @@ pub(super) fn declare(types: &mut super::typescript::Declarations) {
     types.add::<NewRecord>();
     types.add::<NewBatch>();
     types.add::<ProducedAt>();
-    types.add::<RecordDeletion>();
 }

@@ -81,8 +81,11 @@ pub(super) fn decide(
             outcome,
             raises_epoch,
         } => end(owned?, producer, (outcome, raises_epoch), inputs),
-        Operation::Abort => match current.ok_or(TransactionError::UnknownId)? {
-            current if current.state == TransactionState::Ongoing => {
+        Operation::Abort { started } => match current.ok_or(TransactionError::UnknownId)? {
+            current
+                if current.state == TransactionState::Ongoing
+                    && (started.is_none() || started == current.started) =>
+            {
                 write(force_abort(current, inputs.now))
             }
             _ => Err(TransactionError::InvalidState),

@@ -61,7 +61,10 @@ pub enum Operation {
         raises_epoch: bool,
     },
     /// An operator's abort of the ongoing transaction. It has the same effect as a timeout.
-    Abort,
+    Abort {
+        /// The start of the transaction that the operator saw. A later transaction is then not aborted.
+        started: Option<Timestamp>,
+    },
     /// DescribeTransactions.
     Describe,
 }

@@ -134,6 +134,9 @@ async fn every_grpc_method_passes_the_gate() {
     clients.extend(methods(include_str!(
         "../../../../../proto/proto/balancer.proto"
     )));
+    clients.extend(methods(include_str!(
+        "../../../../../proto/proto/management.proto"
+    )));
     clients.extend(["Check", "Watch"].map(|method| format!("grpc.health.v1.Health/{method}")));
     assert!(
         clients.len() > 20 && brokers.len() > 6,

@@ -12,6 +12,7 @@ export type Values = (name: string) => string;
 export type Submit = (values: Values) => Promise<string | void> | string | void;
 
 interface FormProps extends Parent {
+  id?: string;
   class?: string;
   submit: Submit;
   buttons?: ComponentChildren;
@@ -122,16 +123,26 @@ interface OpenerProps {
   /** The resource, which screen readers add to the label of a button in a table row. */
   of?: string;
   kind?: "primary" | "danger";
+  /** Hides the button, but not a dialog that is open. */
+  isHidden?: boolean;
 }
 
 /** A button that opens a dialog. */
-export function Opener({ label, of, kind, dialog }: OpenerProps & { dialog: (close: () => void) => ComponentChildren }) {
+export function Opener({
+  label,
+  of,
+  kind,
+  isHidden,
+  dialog,
+}: OpenerProps & { dialog: (close: () => void) => ComponentChildren }) {
   const [isOpen, setOpen] = useState(false);
   return (
     <>
-      <button type="button" class={kind} aria-label={of && `${label} ${of}`} onClick={() => setOpen(true)}>
-        {label}
-      </button>
+      {!isHidden && (
+        <button type="button" class={kind} aria-label={of && `${label} ${of}`} onClick={() => setOpen(true)}>
+          {label}
+        </button>
+      )}
       {isOpen && dialog(() => setOpen(false))}
     </>
   );
@@ -147,9 +158,15 @@ export function Action({
   ...rest
 }: OpenerProps & Parent & { title?: string; confirm?: string; isDisabled?: boolean; submit: Submit }) {
   const dialog = (close: () => void) => (
-    <Dialog title={title ?? label} confirm={confirm ?? label} isDestructive={kind === "danger"} close={close} {...rest} />
+    <FrozenDialog title={title ?? label} confirm={confirm ?? label} isDestructive={kind === "danger"} close={close} {...rest} />
   );
   return <Opener label={label} of={of} kind={kind} dialog={dialog} />;
+}
+
+/** The page refreshes behind a dialog, but the user must confirm the action that they chose. */
+function FrozenDialog(props: DialogProps) {
+  const [opened] = useState(props);
+  return <Dialog {...opened} />;
 }
 
 /** Parses lines of the form `NAME=VALUE`. */

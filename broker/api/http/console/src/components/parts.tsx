@@ -32,7 +32,7 @@ export const Badge = ({ kind, children }: Parent & { kind?: "good" | "warn" | "b
   <span class={`badge ${kind ?? ""}`}>{children}</span>
 );
 
-export const Note = ({ children }: Parent) => <p class="note">{children}</p>;
+export const Note = ({ children }: Parent) => <p class="note">{typeof children === "string" ? withCode(children) : children}</p>;
 
 /** Shows the commands and names that a message has in backticks as code. */
 export const withCode = (text: string) => text.split(/`([^`]+)`/).map((piece, nth) => (nth % 2 ? <code>{piece}</code> : piece));
@@ -151,17 +151,19 @@ interface SelectProps extends FieldProps {
   /** The values, or the label of each value. */
   options: string[] | Record<string, string>;
   initial?: string;
+  /** The chosen value, if the parent decides it. */
+  value?: string;
   onChange?: (value: string) => void;
 }
 
-export function Select({ label, hint, name, options, initial, onChange }: SelectProps) {
+export function Select({ label, hint, name, options, initial, value: chosen, onChange }: SelectProps) {
   const pairs = Array.isArray(options) ? options.map((it) => [it, it]) : Object.entries(options);
   // The `selected` attribute only sets the default, so a live update does not undo the user's choice.
   const preselect = (option: HTMLOptionElement | null) => {
     if (option && option.value === initial && !option.defaultSelected) option.defaultSelected = true;
   };
   const control = (ids: object) => (
-    <select {...ids} name={name} onChange={(event) => onChange?.(event.currentTarget.value)}>
+    <select {...ids} name={name} value={chosen} onChange={(event) => onChange?.(event.currentTarget.value)}>
       {pairs.map(([value, text]) => (
         <option key={value} value={value} ref={preselect}>
           {text}

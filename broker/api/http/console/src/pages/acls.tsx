@@ -1,45 +1,50 @@
 // The list of ACLs, and the dialog that creates them from a preset or from chosen operations.
 
 import { useState } from "preact/hooks";
-import { send, session } from "../api";
-import { Action, type Closable, Dialog, Opener, type Values } from "../components/forms";
+import { session } from "../api";
+import { type Closable, Opener, type Values } from "../components/forms";
 import { Badge, Checkbox, Heading, Input, Select } from "../components/parts";
+import { PlanAction, PlanDialog } from "../components/plan";
 import { List } from "../components/table";
-import type { AclBatch, AclFields, AclSummary } from "../types";
+import type { AclSummary, AclText } from "../types";
 
 /** Operations on one resource. `label` names the field in which the user enters the resource's name. */
 type Grant = [label: string, resource: string, ...operations: string[]];
 
-const describeAcl = (it: AclFields) =>
+const describeAcl = (it: AclText) =>
   `${it.permission} ${it.principal} ${it.operation} on ${it.resource} ${it.name}${it.pattern === "prefixed" ? "*" : ""}`;
 
 export function Acls() {
-  const remove = (it: AclFields) => (
-    <Action
+  const remove = (it: AclText) => (
+    <PlanAction
       label="Delete"
       of={`ACL ${describeAcl(it)}`}
       title="Delete this ACL?"
       kind="danger"
-      submit={() => send("DELETE", "acls", {}, it).then(() => "Deleted the ACL.")}
+      changes={() => [{ delete_acl: it }]}
     >
       <p>
         <code>{describeAcl(it)}</code>
       </p>
-    </Action>
+    </PlanAction>
   );
   return (
     <>
       <Heading title="ACLs">
         {session.may_alter && <Opener label="Create ACL" kind="primary" dialog={(close) => <CreateAcl close={close} />} />}
       </Heading>
-      <List<AclFields, AclSummary>
+      <List<AclText, AclSummary>
         label="ACLs"
         view="acls"
         filter="Principal or resource contains"
         empty="There are no ACLs yet."
         rowKey={(it) => JSON.stringify(it)}
         above={(data) =>
-          data?.enforced === false && <p class="note warn">ACLs are not enforced until the brokers run with --acls enforce.</p>
+          data?.enforced === false && (
+            <p class="note warn">
+              ACLs are not enforced until the brokers run with <code>--acls enforce</code>.
+            </p>
+          )
         }
         columns={[
           { title: "Principal", kind: "wide", cell: (it) => <b>{it.principal}</b> },
@@ -62,30 +67,28 @@ function CreateAcl({ close }: Closable) {
   const preset = PRESETS[presetName];
   const grants: Grant[] = preset ?? [["Resource name", customResource, ...OPERATIONS[customResource]!]];
 
-  async function submit(values: Values) {
-    const principal = values("principal").trim();
+  function changes(values: Values) {
     const acls = grants.flatMap(([label, resource, ...operations]) =>
       operations
         .filter((operation) => preset || values(operation))
         .map((operation) => ({
-          principal: principal.includes(":") ? principal : `User:${principal}`,
+          principal: values("principal"),
           permission: preset ? "allow" : values("permission"),
           operation,
           resource,
-          name: resource === "cluster" ? "kafka-cluster" : values(label),
+          name: values(label),
           pattern: values(`${label} pattern`) || "literal",
-          hosts: values("hosts").trim() || "*",
+          hosts: values("hosts"),
         })),
     );
-    if (!acls.length) throw new Error("Choose at least one operation.");
 
-    await send("PUT", "acl-batch", {}, { acls } satisfies AclBatch);
-    return acls.length === 1 ? `Created the ACL: ${describeAcl(acls[0]!)}.` : `Created ${acls.length} ACLs for ${principal}.`;
+    if (!acls.length) throw new Error("Choose at least one operation.");
+    return acls.map((acl) => ({ create_acl: acl }));
   }
 
   const summary = preset?.map(([label, , ...operations]) => `${operations.join(", ")} on the ${label.toLowerCase()}`).join("; ");
   return (
-    <Dialog title="Create ACL" confirm="Create ACL" submit={submit} close={close}>
+    <PlanDialog title="Create ACL" confirm="Create ACL" changes={changes} close={close}>
       <div class="row">
         <Input label="Principal" name="principal" required hint="A user name, User:NAME, or User:* for everyone." />
         <Input label="Hosts" name="hosts" placeholder="*" hint="An IP address or range." />
@@ -118,7 +121,7 @@ function CreateAcl({ close }: Closable) {
           ))}
         </fieldset>
       )}
-    </Dialog>
+    </PlanDialog>
   );
 }
 

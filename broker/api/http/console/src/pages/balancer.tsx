@@ -14,7 +14,7 @@ import type {
   Load,
   ModeChange,
   Move,
-  Plan,
+  RebalancePlan,
   Rebalance,
   RebalancePreview,
   Usage,
@@ -151,7 +151,7 @@ function Notes({ pause, obstacles, obstacles_total }: Caveats) {
   );
 }
 
-function Moves({ moves, moves_total, brokers }: Plan) {
+function Moves({ moves, moves_total, brokers }: RebalancePlan) {
   if (!moves_total) return null;
 
   const isTransfer = (move: Move) => move.to.every((node) => move.from.includes(node));

@@ -127,6 +127,7 @@ const state = (it: BrokerOverview) => (
   <>
     <Badge kind={it.up ? "good" : "bad"}>{it.up ? "up" : "down"}</Badge>
     {it.cordoned && <Badge kind="warn">cordoned</Badge>}
+    {it.drained && <Badge kind="warn">drained</Badge>}
     {it.leader_priority !== 100 && <Badge>leader priority {it.leader_priority}</Badge>}
     {it.report && <small>{`Version ${it.report.version}, started ${duration(it.report.uptime_ms)} ago`}</small>}
   </>
@@ -145,6 +146,18 @@ function stopping({ up, report }: BrokerOverview) {
 const actions = (it: BrokerOverview) => (
   <>
     {session.may_alter_configs && <Settings broker={it} />}
+    {session.may_alter && it.drained && (
+      <Action
+        label="End drain"
+        of={`of broker ${it.node}`}
+        title={`End the drain of broker ${it.node}?`}
+        submit={() =>
+          send("DELETE", "drain", { number: it.node }).then(() => `Broker ${it.node} is no longer marked as drained.`)
+        }
+      >
+        <p>The balancer may move replicas to the broker again, unless it is cordoned. Running moves continue.</p>
+      </Action>
+    )}
     {session.may_alter && (
       <Opener label="Drain" of={`broker ${it.node}`} kind="danger" dialog={(close) => <Drain node={it.node} close={close} />} />
     )}

@@ -8,7 +8,7 @@ import { CauseList } from "../components/findings";
 import { Facts, Heading, href, Note, notify, Status } from "../components/parts";
 import { Verdict } from "../components/verdict";
 import { bytes, compact, count, duration, plural } from "../format";
-import type { BackupStatus, BrokerHistory, ClusterOverview, GroupHistory, HistorySample, Listing } from "../types";
+import type { BackupStatus, BrokerHistory, ClusterOverview, HistorySample, Listing, TroubledGroup } from "../types";
 
 export function Overview() {
   const view = useView<ClusterOverview>("overview");
@@ -47,8 +47,12 @@ export function Overview() {
 /** The findings of the health check, and the failing backups and stuck groups that it does not look for. */
 function Health({ cluster: { healthy, sentence, findings } }: { cluster: ClusterOverview }) {
   const backups = useView<Partial<BackupStatus>>("backup-status", {}, 10_000);
-  const groups = useView<Listing<GroupHistory>>("lagging-groups", {}, 10_000);
-  const causes = [...causesOf(findings), ...backupCauses(backups.data, findings), ...groupCauses(groups.data?.rows ?? [])];
+  const groups = useView<Listing<TroubledGroup>>("lagging-groups", {}, 10_000);
+  const causes = [
+    ...causesOf(findings),
+    ...backupCauses(backups.data, findings),
+    ...groupCauses(groups.data ?? { rows: [], total: 0 }),
+  ];
 
   // A screen reader announces only the text that enters an existing live region.
   const [hasRegion, setHasRegion] = useState(false);

@@ -2,12 +2,12 @@
 
 import type { ComponentChildren } from "preact";
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
-import { send, session, useView } from "../api";
-import { Dialog, Form, type Values } from "../components/forms";
+import { session, useView } from "../api";
+import { Form, type Values } from "../components/forms";
 import { Badge, Heading, Input, Note, Select, Status } from "../components/parts";
+import { type Changes, confirmPlans, needsReview, planChanges, PlanDialog } from "../components/plan";
 import { Filter, Table } from "../components/table";
-import { configValue, editableValue, NONE, parseConfig, unitHint } from "../format";
-import { deletionWarning } from "../retention";
+import { configValue, editableValue, NONE, unitHint } from "../format";
 import type { AlterableList, BrokerConfig, Listing, TopicConfig } from "../types";
 
 type Config = BrokerConfig | TopicConfig;
@@ -19,8 +19,7 @@ const rank = (it: Config) => ("has_effect" in it && !it.has_effect ? 2 : 0) + (i
 
 export function TopicConfigs({ name }: { name: string }) {
   const view = useView<Listing<TopicConfig> & AlterableList>("topic-configs", { name });
-  const value = (it: TopicConfig) =>
-    view.data?.may_alter ? <Editor topic={name} config={it} all={view.data.rows} /> : <Value config={it} />;
+  const value = (it: TopicConfig) => (view.data?.may_alter ? <Editor topic={name} config={it} /> : <Value config={it} />);
   return (
     <>
       <Status view={view} />
@@ -88,10 +87,10 @@ function Value({ config: { name, value } }: { config: Config }) {
   );
 }
 
-function Editor({ topic, config, all }: { topic: string; config: TopicConfig; all: TopicConfig[] }) {
+function Editor({ topic, config }: { topic: string; config: TopicConfig }) {
   const { name, value, choices } = config;
   const [isEditing, setEditing] = useState<boolean>();
-  const [unconfirmed, setUnconfirmed] = useState<{ wanted: string | null; warning: string }>();
+  const [unconfirmed, setUnconfirmed] = useState<Changes>();
   const cell = useRef<HTMLDivElement>(null);
   useLayoutEffect(() => {
     if (isEditing != null && !unconfirmed) cell.current?.querySelector<HTMLElement>("input, select, button")?.focus();
@@ -101,21 +100,17 @@ function Editor({ topic, config, all }: { topic: string; config: TopicConfig; al
     if (isEditing === false && document.activeElement === document.body) cell.current?.querySelector("button")?.focus();
   }, [isChanged(config)]);
   async function submit(values: Values) {
-    const typed = values("value").trim();
-    if (name === "retention.ms" && !values("reset") && typed !== value && /^\d+$/.test(typed))
-      throw new Error(`The retention needs a unit, such as ${typed}d or ${typed}ms.`);
+    const changes = [
+      { alter_topic: { name: topic, ...(values("reset") ? { reset: [name] } : { set: { [name]: values("value") } }) } },
+    ];
+    const plans = await planChanges(changes);
+    if (needsReview(plans)) return setUnconfirmed(changes);
 
-    const wanted = values("reset") ? null : parseConfig(name, values("value"));
-    const before = Object.fromEntries(all.map((it) => [it.name, it.value]));
-    const warning = await deletionWarning(topic, before, { ...before, [name]: wanted ?? config.default });
-    if (!warning) return save(wanted);
-    setUnconfirmed({ wanted, warning });
-  }
-  async function save(wanted: string | null) {
-    await send("PUT", "topic-configs", { name: topic }, { [name]: wanted });
+    const report = await confirmPlans(plans);
     setEditing(false);
-    return wanted == null ? `Reset ${name} to its default.` : `Set ${name} to ${configValue(name, wanted)}.`;
+    return report;
   }
+
   const buttons = (
     <>
       <button class="primary">Save</button>
@@ -137,15 +132,14 @@ function Editor({ topic, config, all }: { topic: string; config: TopicConfig; al
       onKeyDown={(event) => event.key === "Escape" && isEditing && !unconfirmed && setEditing(false)}
     >
       {unconfirmed && (
-        <Dialog
+        <PlanDialog
           title={`Change ${name} of ${topic}?`}
-          confirm="Change and delete records"
-          isDestructive
-          submit={() => save(unconfirmed.wanted)}
+          confirm="Change"
+          preview="open"
+          changes={() => unconfirmed}
+          onDone={() => setEditing(false)}
           close={() => setUnconfirmed(undefined)}
-        >
-          <p>{unconfirmed.warning}</p>
-        </Dialog>
+        />
       )}
       {isEditing ? (
         <Form submit={submit} buttons={buttons}>

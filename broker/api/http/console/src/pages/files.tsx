@@ -1,38 +1,63 @@
 // Exports messages to a file, and produces the records of such a file.
 
 import { useState } from "preact/hooks";
-import { messageOf, send } from "../api";
-import { Action, type Closable, Dialog, useClosing, type Values } from "../components/forms";
+import { get, messageOf, send } from "../api";
+import { type Closable, Dialog, Opener, useClosing, type Values } from "../components/forms";
 import { Checkbox, Input, Select } from "../components/parts";
 import { textOf } from "../fields";
 import { count, plural } from "../format";
 import type { Scan } from "../scan";
-import type { FileLines, MessageRow, NewBatch, ParsedLine, RecordContent } from "../types";
+import type { CheckTimestampReply, FileLines, MessageRow, NewBatch, ParsedLine, RecordContent } from "../types";
 import { partitionFor } from "./produce";
 
-export function Export({ scan, rows }: { scan: Scan; rows: MessageRow[] }) {
+export const Export = (props: { scan: Scan; rows: MessageRow[] }) => (
+  <Opener label="Export" dialog={(close) => <ExportDialog {...props} close={close} />} />
+);
+
+function ExportDialog({ close, ...props }: Closable & { scan: Scan; rows: MessageRow[] }) {
+  const [{ scan, rows }] = useState(props);
+  const [progress, setProgress] = useState("");
+  const closing = useClosing();
+
   async function submit(values: Values) {
     const isCsv = values("format") === "csv";
-    const lines = isCsv
-      ? ["partition,offset,timestamp,key,value,headers,truncated", ...rows.map(csvLine)]
-      : await jsonLines(scan, rows);
+    const parts = [new Blob(isCsv ? ["partition,offset,timestamp,key,value,headers,truncated,transaction\n"] : [])];
+    let saved = 0;
+    let size = 0;
 
-    const url = URL.createObjectURL(new Blob(lines.map((line) => `${line}\n`)));
+    for await (const some of values("scope") === "all" ? scan.everyMatch(closing) : [rows]) {
+      const lines = isCsv ? some.map(csvLine) : await jsonLines(scan, some);
+      parts.push(new Blob(lines.map((line) => `${line}\n`)));
+      saved += some.length;
+      size += parts.at(-1)!.size;
+
+      if (size > EXPORT_BYTES_MAX) throw new Error("Nothing was saved: the file would exceed 256 MiB. Use `raftline consume`.");
+      setProgress(`Found ${plural(saved, "message")}…`);
+    }
+
+    const url = URL.createObjectURL(new Blob(parts));
     Object.assign(document.createElement("a"), { href: url, download: `${scan.options.name}.${values("format")}` }).click();
     setTimeout(() => URL.revokeObjectURL(url), 60_000);
-    return `Exported ${plural(rows.length, "message")}.`;
+    return `Exported ${plural(saved, "message")}.`;
   }
 
+  const scopes = { all: scan.isSearch ? "All matches" : "All messages", listed: `The ${plural(rows.length, "listed message")}` };
+
   return (
-    <Action label="Export" title={`Export ${plural(rows.length, "message")}`} submit={submit}>
-      <p>JSON Lines holds the exact bytes of the listed messages, and can be produced again. CSV holds the displayed text.</p>
-      <Select label="File format" name="format" options={{ jsonl: "JSON Lines", csv: "CSV" }} />
-    </Action>
+    <Dialog title="Export messages" confirm="Export" submit={submit} close={close}>
+      <p>JSON Lines holds the exact bytes of the messages, and can be produced again. CSV holds the displayed text.</p>
+      <div class="row">
+        <Select label="Messages to save" name="scope" options={scopes} initial={scan.isSearch ? "all" : "listed"} />
+        <Select label="File format" name="format" options={{ jsonl: "JSON Lines", csv: "CSV" }} />
+      </div>
+      <p role="status">{progress}</p>
+    </Dialog>
   );
 }
 
 export function ImportDialog({ name, partitions, close }: Closable & { name: string; partitions: number }) {
   const [file, setFile] = useState<File>();
+  const [warning, setWarning] = useState<string>();
   const [progress, setProgress] = useState("");
   const closing = useClosing();
 
@@ -43,6 +68,13 @@ export function ImportDialog({ name, partitions, close }: Closable & { name: str
       const records = byPartition[(values("partitions") ? partition : null) ?? partitionFor(content.key, partitions)];
       if (!records) throw new Error(`Nothing was produced: the topic has no partition ${partition}. Untick Keep partitions.`);
       records.push(values("timestamps") ? content : { ...content, timestamp: null });
+    }
+
+    const times = lines.flatMap((it) => it.content.timestamp ?? []).filter((time) => time >= 0);
+    if (values("timestamps") && times.length && !warning) {
+      const oldest = times.reduce((one, other) => Math.min(one, other));
+      const check = await get<CheckTimestampReply>("timestamp", { name, number: oldest }, closing);
+      if (check.warning) return setWarning(check.warning);
     }
 
     let produced = 0;
@@ -65,7 +97,13 @@ export function ImportDialog({ name, partitions, close }: Closable & { name: str
   }
 
   return (
-    <Dialog title={`Import into ${name}`} confirm="Produce" submit={submit} close={close}>
+    <Dialog
+      title={`Import into ${name}`}
+      confirm={warning ? "Produce anyway" : "Produce"}
+      submit={submit}
+      onInput={() => setWarning(undefined)}
+      close={close}
+    >
       <Input
         label="File"
         type="file"
@@ -75,7 +113,10 @@ export function ImportDialog({ name, partitions, close }: Closable & { name: str
       />
       <Checkbox label="Keep partitions" name="partitions" defaultChecked />
       <Checkbox label="Keep timestamps" name="timestamps" defaultChecked />
-      <p role="status">{progress}</p>
+      <div role="status">
+        {warning && <p class="note warn">Nothing was produced yet: {warning}.</p>}
+        {progress}
+      </div>
     </Dialog>
   );
 }
@@ -102,6 +143,7 @@ function csvLine(row: MessageRow): string {
     row.shown_value && textOf(row.shown_value),
     JSON.stringify(row.shown_headers),
     !row.line,
+    row.transaction,
   ];
 
   // A spreadsheet would run a cell that starts like a formula.
@@ -143,5 +185,6 @@ function* chunks<Item>(items: Item[]): Generator<Item[]> {
   if (chunk.length) yield chunk;
 }
 
+const EXPORT_BYTES_MAX = 256 << 20;
 const CHUNK_ITEMS_MAX = 1000;
 const CHUNK_LENGTH_MAX = 65_536;

@@ -1,15 +1,16 @@
 // Consumer groups: their members and lag, offset resets and deletion.
 
-import { useRef, useState } from "preact/hooks";
-import { get, type Listing, send, session } from "../api";
-import { Action, type Closable, Dialog, Opener, type Values } from "../components/forms";
+import { useState } from "preact/hooks";
+import { type Listing, session } from "../api";
+import type { Values } from "../components/forms";
 import { GroupState } from "../components/group-state";
 import { Lag } from "../components/lag";
-import { Heading, Input, LinkTo, navigate, Note, type PageProps, Select } from "../components/parts";
+import { Badge, Heading, Input, LinkTo, navigate, Note, type PageProps, Select } from "../components/parts";
 import { HiddenNote } from "../components/permission";
-import { List, PAGE_ROWS, Pager, Table } from "../components/table";
-import { count, plural } from "../format";
-import type { GroupListFacts, GroupPartition, GroupRow, GroupSummary, NewOffsets, PlannedOffset, ResetPlan } from "../types";
+import { PlanAction, selectionOf } from "../components/plan";
+import { List, Table } from "../components/table";
+import { count } from "../format";
+import type { GroupListFacts, GroupPartition, GroupRow, GroupSummary } from "../types";
 import { GroupLag } from "./group-lag";
 
 export function Groups() {
@@ -44,26 +45,11 @@ export function Groups() {
 }
 
 export function Group({ name }: PageProps) {
-  async function remove() {
-    await send("DELETE", "group", { name });
-    navigate("groups");
-    return `Deleted group ${name}.`;
-  }
   const summary = (group?: GroupSummary & Listing<GroupPartition>) => (
     <>
       <Heading title={name} parent={["Consumer groups", "groups"]}>
-        {group?.may_reset && (
-          <Opener
-            label="Reset offsets"
-            kind="primary"
-            dialog={(close) => <Reset path="reset" name={name} group={group} close={close} />}
-          />
-        )}
-        {group?.may_delete && (
-          <Action label="Delete group" title={`Delete group ${name}?`} kind="danger" submit={remove}>
-            <p>This permanently deletes the group's committed offsets. The group must have no members.</p>
-          </Action>
-        )}
+        {group?.may_reset && <Reset name={name} topics={group.topics} kind="primary" />}
+        {group?.may_delete && <DeleteGroup name={name} />}
       </Heading>
       {group && (
         <>
@@ -98,82 +84,72 @@ export function Group({ name }: PageProps) {
         { title: "Partition", kind: "number", cell: (it) => it.partition },
         { title: "Committed offset", kind: "number", cell: (it) => count(it.committed) },
         { title: "End offset", kind: "number", cell: (it) => count(it.end) },
-        { title: "Lag", kind: "number", cell: (it) => count(it.lag) },
+        { title: "Lag", kind: "number", cell: lagOf },
         { title: "Member", kind: "wide", cell: (it) => it.member },
       ]}
     />
   );
 }
 
-interface ResetProps extends Closable {
-  path: "reset" | "share-reset";
-  name: string;
-  group: { topics: string[]; members: unknown[] };
+function lagOf({ lag, uncommitted, deleted }: GroupPartition) {
+  if (uncommitted) return <Badge kind="warn">{count(uncommitted)} without a commit</Badge>;
+  return [deleted > 0 && [<Badge kind="warn">{count(deleted)} deleted unread</Badge>, " "], count(lag)];
 }
 
-/** A dialog that commits exactly the offsets that it has shown. Any edit discards the preview. */
-export function Reset({ path, name, group, close }: ResetProps) {
-  const [to, setTo] = useState("start");
-  const [plan, setPlan] = useState<PlannedOffset[]>();
-  const [page, setPage] = useState(0);
-  const edits = useRef(0);
-  async function submit(values: Values) {
-    if (plan) {
-      await send("PUT", path, { name }, { offsets: plan.map((it) => [it.topic, it.partition, it.new]) } satisfies NewOffsets);
-      return `Reset the offsets of ${name} in ${plural(plan.length, "partition")}.`;
-    }
-    const number = to === "time" ? Math.max(0, Date.parse(values("time"))) : values("offset");
-    const [target, editsBefore] = [to === "shift" ? { shift: values("shift") } : { from: to, number }, edits.current];
-    const { rows } = await get<ResetPlan>(path, {
-      name,
-      topic: values("topic"),
-      partition: values("partition"),
-      ...target,
-    });
-    if (edits.current === editsBefore) setPlan(rows);
-  }
-  function discard() {
-    edits.current++;
-    setPlan(undefined);
-  }
-  const targets = { start: "Earliest", end: "Latest", time: "A time", offset: "An offset", shift: "Shift by" };
-  const topics = { "": "All topics of the group", ...Object.fromEntries(group.topics.map((it) => [it, it])) };
+export function DeleteGroup({ name, isShare }: { name: string; isShare?: boolean }) {
   return (
-    <Dialog
-      title={`Reset offsets of ${name}`}
-      confirm={plan ? "Reset offsets" : "Preview"}
-      isDestructive={!!plan}
-      submit={submit}
-      close={close}
+    <PlanAction
+      label="Delete group"
+      title={`Delete ${isShare ? "share " : ""}group ${name}?`}
+      kind="danger"
+      preview="open"
+      changes={() => [{ delete_group: { group: name, is_share: isShare } }]}
+      onDone={() => navigate(isShare ? "shares" : "groups")}
     >
-      {group.members.length > 0 && <Note>The group has members. Stop its consumers before you reset it.</Note>}
-      {path === "share-reset" && <p>The group forgets its delivery counts, and receives every record from the new offsets on.</p>}
-      <div class="row" onInput={discard}>
-        <Select label="Topic" name="topic" options={topics} />
+      {isShare && <p>The group's configs and dead letters remain.</p>}
+    </PlanAction>
+  );
+}
+
+export function Reset({ name, topics, isShare, kind }: { name: string; topics: string[]; isShare?: boolean; kind?: "primary" }) {
+  function changes(values: Values) {
+    const selection = selectionOf(values("topic") ? [values("topic")] : [], values);
+    return [{ reset_offsets: { group: name, is_share: isShare, selections: [selection] } }];
+  }
+
+  return (
+    <PlanAction
+      label="Reset offsets"
+      title={`Reset offsets of ${name}`}
+      kind={kind}
+      preview="button"
+      isDestructive
+      changes={changes}
+      offsetColumn={{ title: "New lag", kind: "number", cell: (it) => count(it.end - it.to) }}
+    >
+      {isShare && <p>The group forgets its delivery counts, and receives every record from the new offsets on.</p>}
+      <ResetFields topics={topics} />
+    </PlanAction>
+  );
+}
+
+function ResetFields({ topics }: { topics: string[] }) {
+  const [to, setTo] = useState("start");
+  const targets = { start: "Earliest", end: "Latest", time: "A time", offset: "An offset", shift: "Shift by" };
+  const names = { "": "All topics of the group", ...Object.fromEntries(topics.map((it) => [it, it])) };
+
+  return (
+    <>
+      <div class="row">
+        <Select label="Topic" name="topic" options={names} />
         <Input label="Partition" name="partition" type="number" min={0} placeholder="All" />
       </div>
-      <div class="row" onInput={discard}>
-        <Select label="Reset to" options={targets} onChange={setTo} />
+      <div class="row">
+        <Select label="Reset to" name="position" options={targets} onChange={setTo} />
         {to === "time" && <Input label="Local time" name="time" type="datetime-local" step={1} required />}
         {to === "offset" && <Input label="Offset" name="offset" type="number" min={0} required />}
         {to === "shift" && <Input label="Records" name="shift" type="number" required hint="A negative number rewinds." />}
       </div>
-      {plan && (
-        <>
-          <Table
-            label="Preview"
-            rows={plan.slice(page * PAGE_ROWS, (page + 1) * PAGE_ROWS)}
-            rowKey={(it) => `${it.topic}/${it.partition}`}
-            columns={[
-              { title: "Partition", kind: "wide", cell: (it) => `${it.topic}/${it.partition}` },
-              { title: "Current offset", kind: "number", cell: (it) => count(it.current) },
-              { title: "New offset", kind: "number", cell: (it) => <b>{count(it.new)}</b> },
-              { title: "New lag", kind: "number", cell: (it) => count(it.end - it.new) },
-            ]}
-          />
-          <Pager label="Partitions" total={plan.length} page={page} onPage={setPage} />
-        </>
-      )}
-    </Dialog>
+    </>
   );
 }

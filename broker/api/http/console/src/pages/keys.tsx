@@ -4,7 +4,7 @@ import { useEffect, useState } from "preact/hooks";
 import { get, messageOf, type Query, send, type View } from "../api";
 import { fromBase64, fromHex, fromText, readableBase64, toBase64, toHex, toText } from "../bytes";
 import { Action, type Closable, Dialog, Opener, type Values } from "../components/forms";
-import { Input, Note, Select, Status, TextArea } from "../components/parts";
+import { Input, Note, Problem, Select, Status, TextArea } from "../components/parts";
 import { Stored } from "../components/stored";
 import { Table } from "../components/table";
 import { count, plural } from "../format";
@@ -115,17 +115,48 @@ function Deletion({ close, ...props }: KeyProps & Closable) {
   );
 }
 
-/** Offers a value in hex unless a text area would return the same bytes. */
+/** Offers a value in hex unless a text area would return the same bytes. Changing the format keeps the bytes. */
 function ValueFields({ encoded }: { encoded: string }) {
-  const data = fromBase64(encoded);
-  const isText = toBase64(fromText(toText(data))) === encoded && data.every((byte) => byte >= 32 || byte === 9 || byte === 10);
+  const [{ format, text, error }, setState] = useState<ValueState>(() => {
+    const data = fromBase64(encoded);
+    return isEditableText(data) ? { format: "Text", text: toText(data) } : { format: "Hex", text: toHex(data) };
+  });
+
+  function convert(next: string) {
+    try {
+      const data = bytesOf(format, text);
+      if (next === "Text" && !isEditableText(data)) throw new RangeError("a text field would change some of these bytes");
+      setState({ format: next, text: next === "Hex" ? toHex(data) : toText(data) });
+    } catch (failure) {
+      setState({ format, text, error: `The value stays in hex: ${(failure as Error).message}.` });
+    }
+  }
+
   return (
     <>
-      <TextArea label="Value" name="value" rows={8} defaultValue={isText ? toText(data) : toHex(data)} />
-      <Select label="Written as" name="format" options={["Text", "Hex"]} initial={isText ? "Text" : "Hex"} />
+      <TextArea
+        label="Value"
+        name="value"
+        rows={8}
+        value={text}
+        onInput={(event) => setState({ format, text: event.currentTarget.value })}
+      />
+      <Select label="Written as" name="format" options={["Text", "Hex"]} value={format} onChange={convert} />
+      <Problem text={error} />
     </>
   );
 }
+
+interface ValueState {
+  format: string;
+  text: string;
+  error?: string;
+}
+
+const isEditableText = (data: Uint8Array) =>
+  toBase64(fromText(toText(data))) === toBase64(data) && data.every((byte) => byte >= 32 || byte === 9 || byte === 10);
+
+const bytesOf = (format: string, text: string) => (format === "Hex" ? fromHex(text) : fromText(text.replaceAll("\r\n", "\n")));
 
 /** Reads a key once. A refresh would let an edit overwrite a change that the user has not seen. */
 function useContent({ table, row }: KeyProps): View<KeyContent> {
@@ -139,8 +170,7 @@ function useContent({ table, row }: KeyProps): View<KeyContent> {
   return view;
 }
 
-const typedValue = (values: Values) =>
-  toBase64(values("format") === "Hex" ? fromHex(values("value")) : fromText(values("value").replaceAll("\r\n", "\n")));
+const typedValue = (values: Values) => toBase64(bytesOf(values("format"), values("value")));
 
 const change = (table: Query, wanted: KeyChange) => send("PUT", "key", table, wanted);
 

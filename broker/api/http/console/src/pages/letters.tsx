@@ -17,7 +17,7 @@ import { MessageList, placeOf } from "./message-list";
 export function DeadLetters({ topic }: { topic: string }) {
   // `starts` holds the start of every page up to the current one.
   const [{ from, starts }, setPlace] = useState({ from: "", starts: [] as number[] });
-  const [ticked, setTicked] = useState<string[]>([]);
+  const [ticked, setTicked] = useState<Record<string, LetterRow>>({});
   const view = useView<LetterPage>("letters", { name: topic, from, first: starts.at(-1) }, 5000);
   const page = view.data;
   const rows = useMessages(topic, page);
@@ -28,15 +28,30 @@ export function DeadLetters({ topic }: { topic: string }) {
   // A tick must not pass to a letter of a recreated topic.
   const keyOf = (it: LetterRow) => `${page.id}/${nameOf(it)}`;
   const waiting = page.rows.filter((it) => !it.is_redriven);
-  const chosen = waiting.filter((it) => ticked.includes(keyOf(it)));
+  const isChosen = (it: LetterRow) => keyOf(it) in ticked && !it.is_redriven;
+  const chosen = Object.entries(ticked).flatMap(([key, it]) => (key === keyOf(it) ? it : []));
+
+  function tick(some: LetterRow[], isTicked: boolean) {
+    const others = chosen.filter((it) => !some.some((changed) => keyOf(changed) === keyOf(it)));
+    setTicked(Object.fromEntries([...others, ...(isTicked ? some : [])].map((it) => [keyOf(it), it])));
+  }
 
   const letters = new Map(page.rows.map((it) => [placeOf(it), it]));
   const letterOf = (row: MessageRow) => letters.get(placeOf(row))!;
 
   const redrive = async () => {
-    const choice: LetterChoice = { letters: chosen.map((it) => [it.partition, it.offset]) };
-    const { records, duplicates } = await send<RedriveReport>("PUT", "redrive", { name: topic, id: page.id }, choice);
-    setTicked([]);
+    let records = 0;
+    let duplicates = 0;
+
+    // A repetition after a failure skips the letters that were redriven.
+    for (let first = 0; first < chosen.length; first += PAGE_ROWS) {
+      const choice: LetterChoice = { letters: chosen.slice(first, first + PAGE_ROWS).map((it) => [it.partition, it.offset]) };
+      const report = await send<RedriveReport>("PUT", "redrive", { name: topic, id: page.id }, choice);
+      records += report.records;
+      duplicates += report.duplicates;
+    }
+
+    setTicked({});
     return `Redrove ${plural(records, "record")}.${duplicates ? ` Skipped ${count(duplicates)} already redriven.` : ""}`;
   };
 
@@ -45,8 +60,8 @@ export function DeadLetters({ topic }: { topic: string }) {
       type="checkbox"
       aria-label={`Choose letter ${nameOf(it)}`}
       disabled={!!it.is_redriven}
-      checked={chosen.includes(it)}
-      onChange={() => setTicked(chosen.includes(it) ? ticked.filter((key) => key !== keyOf(it)) : [...ticked, keyOf(it)])}
+      checked={isChosen(it)}
+      onChange={() => tick([it], !isChosen(it))}
     />
   );
 
@@ -77,8 +92,8 @@ export function DeadLetters({ topic }: { topic: string }) {
             </Action>
             <Checkbox
               label="Choose all on this page"
-              checked={chosen.length > 0 && chosen.length === waiting.length}
-              onChange={(event) => setTicked(event.currentTarget.checked ? waiting.map(keyOf) : [])}
+              checked={waiting.length > 0 && waiting.every(isChosen)}
+              onChange={(event) => tick(waiting, event.currentTarget.checked)}
             />
           </>
         )}
@@ -108,6 +123,7 @@ export function DeadLetters({ topic }: { topic: string }) {
         <span role="status">
           Letters: {count(page.letters)}
           {page.waiting != null && `, waiting: ${count(page.waiting)}`}
+          {chosen.length > 0 && `, chosen: ${count(chosen.length)}`}
         </span>
         {(page.next != null || starts.length > 0) && (
           <div class="actions">

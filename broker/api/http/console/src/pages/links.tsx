@@ -1,12 +1,11 @@
 // Cluster links: their lag, their partitions and their problems.
 
-import { useEffect, useState } from "preact/hooks";
 import { session } from "../api";
 import { LinkProblems } from "../components/link-problems";
 import { Badge, Facts, Heading, LinkTo, type PageProps, ZonedTime } from "../components/parts";
 import { type Column, List } from "../components/table";
-import { type Tone, Verdict } from "../components/verdict";
-import { bytes, count, duration, perSecond, plural } from "../format";
+import { Verdict } from "../components/verdict";
+import { bytes, count, duration, plural } from "../format";
 import type { LinkDetails, LinkRow, LinkedPartition } from "../types";
 import { LinkActions } from "./link-actions";
 
@@ -62,7 +61,11 @@ export function ClusterLink({ name }: PageProps) {
 function Summary({ link, problems, offsets_copied_at, groups }: LinkDetails & { link: LinkRow }) {
   return (
     <>
-      <Progress link={link} />
+      {link.verdict && (
+        <Verdict tone={link.verdict.tone} title={link.verdict.title}>
+          {link.verdict.detail}
+        </Verdict>
+      )}
       <Facts
         facts={{
           State: <Condition link={link} />,
@@ -76,59 +79,6 @@ function Summary({ link, problems, offsets_copied_at, groups }: LinkDetails & { 
       />
       <LinkProblems problems={problems} />
     </>
-  );
-}
-
-/** Says whether the link is catching up, from its lag in the last minute that the page was open. */
-function Progress({ link }: { link: LinkRow }) {
-  const { state, lag, lag_ms, stopped, retrying, unknown, rate } = link;
-  const [samples, setSamples] = useState<{ time: number; lag: number }[]>([]);
-
-  useEffect(() => {
-    const time = Date.now();
-    // The lag cannot be compared while that of any partition is unknown.
-    const isComparable = state === "active" && !unknown;
-    setSamples((old) => (isComparable ? [...old.filter((it) => it.time > time - 60_000), { time, lag }] : []));
-  }, [link]);
-
-  const behind = `The copy is ${plural(lag, "record")} behind.`;
-  const verdict = (tone: Tone, title: string, detail: string) => (
-    <Verdict tone={tone} title={title}>
-      {detail}
-    </Verdict>
-  );
-
-  if (state === "ended") return verdict("info", "Ended.", "The topics are writable, and nothing more is copied.");
-  if (stopped) return verdict("bad", `${plural(stopped, "partition")} stopped.`, "The list gives the cause and the next step.");
-  if (state === "paused") return verdict("warn", "Paused.", "Nothing is copied until the link is resumed.");
-  if (retrying) return verdict("warn", `${plural(retrying, "partition")} retrying.`, "The list gives the cause.");
-  const isRecent = lag_ms != null && lag_ms < RECENT_MS;
-  if (!link.partitions || (unknown && (isRecent || lag_ms == null))) return null;
-
-  const limit = rate ? ` The link is limited to ${bytes(rate)}/s.` : "";
-  if (isRecent)
-    return lag
-      ? verdict("good", "Keeping up.", behind)
-      : verdict("good", "Caught up.", "The copy has all of the source's records.");
-
-  // A link that waits for its rate limit does not see the source's new records.
-  if (!lag || unknown) {
-    const last = lag_ms == null ? "" : ` The copy was last complete ${duration(lag_ms)} ago.`;
-    return verdict("warn", "Behind.", `The link has not seen the source's end recently, so its lag is unknown.${last}${limit}`);
-  }
-
-  const first = samples[0];
-  const last = samples.at(-1);
-  if (!first || !last || last.time - first.time < 5000) return verdict("info", "Measuring.", behind + limit);
-
-  const gain = ((first.lag - last.lag) * 1000) / (last.time - first.time);
-  if (gain <= 0) return verdict("warn", "Not catching up.", behind + limit);
-
-  const left = duration((lag / gain) * 1000);
-  return verdict(
-    "info",
-    "Catching up.",
-    `${behind} The lag shrinks by ${perSecond(gain)}, and is gone in about ${left}.${limit}`,
   );
 }
 
@@ -153,7 +103,6 @@ function lagOf(row: LinkRow | LinkedPartition) {
   return count(row.lag);
 }
 
-const RECENT_MS = 10_000;
 /** The same limit as in the health check. */
 const LAGGING_MS = 60_000;
 

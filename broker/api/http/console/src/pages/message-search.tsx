@@ -27,12 +27,16 @@ export function SearchForm({ choices, hasRecordOptions, onSearch }: Props) {
     const malformed = fieldList(values("columns")).find((path) => !parsePath(path));
     if (malformed) throw new Error(`The column ${malformed} is invalid. Write it like value.items[0] or headers["trace-id"].`);
 
-    const entries = Object.entries(DEFAULTS).map(([name, usual]) => [name, values(name) === usual ? "" : values(name)] as const);
-    onSearch({ ...Object.fromEntries(entries), time: values("time") && `${Math.max(0, Date.parse(values("time")))}` });
+    const typed = (name: string) => values(name).trim();
+    const entries = Object.entries(DEFAULTS).map(([name, usual]) => [name, typed(name) === usual ? "" : typed(name)] as const);
+    const time = values("time") && `${Math.max(0, Date.parse(values("time")))}`;
+
+    // The button Follow submits this form too, so that it applies a typed search.
+    onSearch({ ...Object.fromEntries(entries), time, ...(values("follow") && { follow: values("follow") === "on" ? "1" : "" }) });
   }
 
   return (
-    <Form class="search" submit={submit}>
+    <Form id="message-search" class="search" submit={submit}>
       <div class="toolbar unlabelled">
         <Input
           label="Search keys, values and headers"

@@ -81,7 +81,7 @@ export function Messages({ name, topic, columns }: Props) {
             <button onClick={() => setGoal({ ...goal, isStopped: isReading })}>{isReading ? "Stop" : "Continue"}</button>
           )}
           {scan.options.from === "newest" && (
-            <button aria-pressed={!!goal.follows} onClick={() => restart({ follow: goal.follows ? "" : "1" })}>
+            <button form="message-search" name="follow" value={goal.follows ? "off" : "on"} aria-pressed={!!goal.follows}>
               Follow
             </button>
           )}

@@ -187,6 +187,25 @@ const initialEncoding = (part: Part, shown: ShownPart | null) => shown?.format ?
 const initialText = (shown: ShownPart | null) =>
   (shown?.schema_id ? indented(shown.text) : (shown?.text ?? "")).replace(/\r\n?/g, "\n");
 
+/** Restores the line ends of the original in an edited text. A new line ends like the original's first. */
+function withLineEnds(text: string, shown: ShownPart | null): string {
+  if (!shown || shown.schema_id) return text;
+  const lines = (whole: string) => whole.match(/[^\r\n]*(?:\r\n?|\n)|[^\r\n]+/g) ?? [];
+  const content = (line: string) => line.replace(/[\r\n]+$/, "");
+  const old = lines(shown.text);
+  const usual = /\r\n?|\n/.exec(shown.text)?.[0] ?? "\n";
+  const edited = lines(text);
+
+  return edited
+    .map((line, nth) => {
+      if (!line.endsWith("\n")) return line;
+      // With as many lines as before, an edited line keeps its own end too.
+      const before = edited.length === old.length ? old[nth] : old.find((it) => content(it) === content(line));
+      return content(line) + (before?.slice(content(before).length) || usual);
+    })
+    .join("");
+}
+
 async function schemaId(subject: string, original?: ShownPart | null): Promise<number> {
   if (!subject && original?.schema_id) return original.schema_id;
 
@@ -209,7 +228,12 @@ async function encodePart(name: string, part: Part, values: Values, original?: M
   if (format === "null" || (part === "key" && !text)) return null;
 
   try {
-    const typed: TypedPart = { text, format, message, schema_id: format === "schema" ? await schemaId(subject, shown) : null };
+    const typed: TypedPart = {
+      text: withLineEnds(text, shown),
+      format,
+      message,
+      schema_id: format === "schema" ? await schemaId(subject, shown) : null,
+    };
     return (await send<EncodedPart>("PUT", "encoding", { name }, typed)).base64;
   } catch (error) {
     throw new Error(`The ${part} was not encoded. ${messageOf(error)}`, { cause: error });

@@ -96,3 +96,17 @@ export function Restoring({ topic }: { topic: string }) {
     </Verdict>
   );
 }
+
+/** Warns of the records that a finished restore has skipped. Each check reads the bucket. */
+export function RestoreLosses({ topic }: { topic: string }) {
+  const restore = useView<RestoreProgress>("restore", { name: topic }, 60_000).data;
+  if (!restore?.losses.length) return null;
+
+  return (
+    <Verdict tone="warn" title={`The restore from backup ${restore.backup} skipped some records.`}>
+      {restore.losses.map((text) => (
+        <Message key={text} text={text} />
+      ))}
+    </Verdict>
+  );
+}

@@ -1,7 +1,7 @@
 // The schema registry: subjects, their versions and the differences between them.
 
 import { useMemo, useState } from "preact/hooks";
-import { ApiError, send, useView } from "../api";
+import { ApiError, get, send, useView } from "../api";
 import { indented } from "../bytes";
 import { Action, type Closable, Dialog, Opener, pairs, type Values } from "../components/forms";
 import { Marked } from "../components/marked";
@@ -184,7 +184,8 @@ function Register({ name, base: current, close }: Closable & { name?: string; ba
     setVerdict(undefined);
     const check = async () => setVerdict(await send("PUT", path(subject, "/check"), { verbose: "true" }, body));
     if (values("check")) return check();
-    const { id } = await send<SchemaRegistration>("PUT", path(subject), {}, body).catch(async (error: unknown) => {
+    const known = base ?? (await get<SubjectVersion>("subject", { name: subject }).catch(() => undefined));
+    const { id, version } = await send<SchemaRegistration>("PUT", path(subject), {}, body).catch(async (error: unknown) => {
       if (error instanceof ApiError && error.status === 422) {
         throw new Error(`${error.message.replace(/\.$/, "")}. Check that Type matches the schema's language.`);
       }
@@ -192,6 +193,11 @@ function Register({ name, base: current, close }: Closable & { name?: string; ba
       await check();
       throw new Error("Nothing was registered. Make the schema compatible, or change the subject's compatibility level.");
     });
+    if (known?.versions.includes(version)) {
+      navigate("schemas", subject, version);
+      return `Nothing was registered: the schema is already version ${version} of ${subject}.`;
+    }
+
     navigate("schemas", subject);
     return `Registered schema ${id} under ${subject}.`;
   }

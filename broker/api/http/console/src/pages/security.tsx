@@ -1,17 +1,14 @@
 // Users and quotas.
 
-import { send, session } from "../api";
+import { session } from "../api";
 import { Action, type Values } from "../components/forms";
-import { Heading, Input, Note, Select } from "../components/parts";
+import { Checkbox, Heading, Input, Note, Select } from "../components/parts";
+import { applyChanges } from "../components/plan";
 import { List } from "../components/table";
-import { bytes, count, editableValue, parseConfig } from "../format";
-import type { NewPassword, QuotaChange, QuotaRow, UserRow } from "../types";
+import { bytes, count, editableValue } from "../format";
+import type { QuotaRow, UserRow } from "../types";
 
 export function Users() {
-  async function setPassword(name: string, values: Values) {
-    await send("PUT", "users", { name }, { password: values("password") } satisfies NewPassword);
-    return `Set the password of ${name}.`;
-  }
   const password = (
     <>
       <Input label="Password" name="password" type="password" autocomplete="new-password" required />
@@ -24,7 +21,7 @@ export function Users() {
         label="Set password"
         of={`of ${name}`}
         title={`Set the password of ${name}`}
-        submit={(values) => setPassword(name, values)}
+        submit={(values) => applyChanges([{ set_password: { name, password: values("password") } }])}
       >
         {password}
       </Action>
@@ -33,7 +30,7 @@ export function Users() {
         of={`user ${name}`}
         title={`Delete user ${name}?`}
         kind="danger"
-        submit={() => send("DELETE", "users", { name }).then(() => `Deleted user ${name}.`)}
+        submit={() => applyChanges([{ delete_user: name }])}
       >
         <p>The user can no longer log in. Its ACLs and quotas remain.</p>
       </Action>
@@ -43,8 +40,12 @@ export function Users() {
     <>
       <Heading title="Users">
         {session.may_alter && (
-          <Action label="Create user" kind="primary" submit={(values) => setPassword(values("name").trim(), values)}>
-            <Input label="Name" name="name" required hint="If the user exists, its password is replaced." />
+          <Action
+            label="Create user"
+            kind="primary"
+            submit={(values) => applyChanges([{ create_user: { name: values("name"), password: values("password") } }])}
+          >
+            <Input label="Name" name="name" required />
             {password}
           </Action>
         )}
@@ -80,22 +81,20 @@ const describeEntity = ({ entity }: QuotaRow) =>
     .join(", ");
 
 export function Quotas() {
-  async function set(entity: QuotaRow["entity"], key: string, limit: string) {
-    const rate = Number(parseConfig(key, limit));
-    if (!(rate > 0 && Number.isFinite(rate)))
-      throw new Error("The limit must be a number above 0. A byte rate may have a unit, such as 10MiB.");
-    await send("PUT", "quotas", {}, { entity, key, rate } satisfies QuotaChange);
-    return "Saved the quota.";
+  function set(entity: QuotaRow["entity"], key: string, rate?: string) {
+    const parts = Object.entries(entity).map(([entity_type, name]) => ({ entity_type, name: name ?? undefined }));
+    return applyChanges([{ set_quota: { entity: parts, key, rate } }]);
   }
+
   function create(values: Values) {
-    const given = Object.keys(ENTITY_TYPES).filter((type) => values(type));
-    if (!given.length) throw new Error("Enter a user, a client id or an IP address.");
-    return set(
-      Object.fromEntries(given.map((type) => [type, values(type) === "*" ? null : values(type)])),
-      values("key"),
-      values("limit"),
-    );
+    const given = Object.keys(ENTITY_TYPES).filter((type) => values(type) || values(`default ${type}`));
+    if (!given.length) throw new Error("Enter a user, a client id or an IP address, or choose a default.");
+    if (given.some((type) => values(type) && values(`default ${type}`)))
+      throw new Error("A default quota has no name. Clear the name, or untick the default.");
+
+    return set(Object.fromEntries(given.map((type) => [type, values(type) || null])), values("key"), values("limit"));
   }
+
   const limit = ({ key, rate }: QuotaRow) =>
     key.endsWith("byte_rate") ? `${bytes(rate)}/s` : `${count(rate)}${key === "request_percentage" ? " %" : "/s"}`;
   function actions(it: QuotaRow) {
@@ -111,13 +110,7 @@ export function Quotas() {
         >
           <Input label="Limit" name="limit" required defaultValue={editableValue(it.key, `${it.rate}`)} hint={LIMIT_HINT} />
         </Action>
-        <Action
-          label="Delete"
-          of={name}
-          title="Delete this quota?"
-          kind="danger"
-          submit={() => send("PUT", "quotas", {}, { ...it, rate: null } satisfies QuotaChange).then(() => "Deleted the quota.")}
-        >
+        <Action label="Delete" of={name} title="Delete this quota?" kind="danger" submit={() => set(it.entity, it.key)}>
           <p>
             <code>{name}</code>
           </p>
@@ -130,10 +123,18 @@ export function Quotas() {
       <Heading title="Quotas">
         {session.may_alter_configs && (
           <Action label="Create quota" kind="primary" submit={create}>
-            <p>Enter a user, a client id or both. The connection rate applies to an IP address. * sets the default.</p>
+            <p>
+              Enter a user, a client id or both. The connection rate applies to an IP address. A default applies separately to
+              each one that has no quota of its own.
+            </p>
             <div class="row">
               {Object.entries(ENTITY_TYPES).map(([type, label]) => (
                 <Input key={type} label={label} name={type} />
+              ))}
+            </div>
+            <div class="row">
+              {Object.keys(ENTITY_TYPES).map((type) => (
+                <Checkbox key={type} label={`Default ${type}`} name={`default ${type}`} />
               ))}
             </div>
             <Select label="Quota" name="key" options={QUOTAS} />

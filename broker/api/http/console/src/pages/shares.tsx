@@ -1,37 +1,16 @@
 // Share groups: their members, their backlog and their dead letters.
 
 import { useState } from "preact/hooks";
-import { send, session, useView } from "../api";
-import { Action, Opener, type Values } from "../components/forms";
+import { session, useView } from "../api";
+import type { Values } from "../components/forms";
 import { Lag, LagNote } from "../components/lag";
-import {
-  Badge,
-  Checkbox,
-  Facts,
-  Heading,
-  href,
-  Input,
-  LinkTo,
-  navigate,
-  Note,
-  type PageProps,
-  Select,
-  Status,
-  Tabs,
-} from "../components/parts";
+import { Badge, Checkbox, Facts, Heading, href, Input, LinkTo, type PageProps, Select, Status, Tabs } from "../components/parts";
 import { Hidden, HiddenNote } from "../components/permission";
+import { PlanAction } from "../components/plan";
 import { type Column, List, Pager, PAGE_ROWS, Table } from "../components/table";
-import { configValue, count, duration, editableValue, parseConfig, unitHint } from "../format";
-import type {
-  ShareConfig,
-  ShareConfigChange,
-  ShareConfigList,
-  ShareListFacts,
-  SharePartition,
-  ShareRow,
-  ShareSummary,
-} from "../types";
-import { Reset } from "./groups";
+import { configValue, count, duration, editableValue, unitHint } from "../format";
+import type { ShareConfig, ShareConfigList, ShareListFacts, SharePartition, ShareRow, ShareSummary } from "../types";
+import { DeleteGroup, Reset } from "./groups";
 import { DeadLetters } from "./letters";
 
 const HiddenConfig = () => <Hidden needs="describe-configs on the group" />;
@@ -75,27 +54,11 @@ export function ShareGroup({ name, tab = "partitions" }: PageProps) {
   const view = useView<ShareSummary>("share-group", { name, first: page * PAGE_ROWS }, 2000);
   const group = view.data;
   const letters = group?.dead_letter_topic;
-  async function remove() {
-    await send("DELETE", "share-group", { name });
-    navigate("shares");
-    return `Deleted share group ${name}.`;
-  }
   return (
     <>
       <Heading title={name} parent={["Share groups", "shares"]}>
-        {group?.may_reset && (
-          <Opener
-            label="Reset offsets"
-            dialog={(close) => <Reset path="share-reset" name={name} group={group} close={close} />}
-          />
-        )}
-        {group?.may_delete && (
-          <Action label="Delete group" title={`Delete share group ${name}?`} kind="danger" submit={remove}>
-            <p>
-              This permanently deletes the group's progress. Its configs and dead letters remain. The group must have no members.
-            </p>
-          </Action>
-        )}
+        {group?.may_reset && <Reset name={name} topics={group.topics} isShare />}
+        {group?.may_delete && <DeleteGroup name={name} isShare />}
       </Heading>
       <Status view={view} />
       {group && (
@@ -196,31 +159,19 @@ function Configs({ group }: { group: string }) {
 function ConfigEditor({ group, config }: { group: string; config: ShareConfig }) {
   const { name, choices } = config;
 
-  async function submit(values: Values) {
-    const typed = values("value").trim();
-    const value = values("reset") ? null : parseConfig(name, typed);
-    if (value != null && name.endsWith(".ms") && typed !== config.value && /^0*[1-9]\d*$/.test(typed))
-      throw new Error(`The duration needs a unit, such as ${typed}s or ${typed}ms.`);
-
-    await send("PUT", "share-configs", { name: group }, { name, value } satisfies ShareConfigChange);
-    return value == null ? `Reset ${name} to its default.` : `Set ${name} to ${configValue(name, value) || "none"}.`;
-  }
+  const changes = (values: Values) => [
+    { alter_group: { name: group, ...(values("reset") ? { reset: [name] } : { set: { [name]: values("value") } }) } },
+  ];
 
   const hint = `${unitHint(name) ?? ""} Default: ${configValue(name, config.default) || "none"}.`;
   return (
-    <Action label="Edit" of={name} title={`Change ${name}`} confirm="Save" submit={submit}>
-      {WARNINGS[name] && <Note>{WARNINGS[name]}</Note>}
+    <PlanAction label="Edit" of={name} title={`Change ${name}`} confirm="Save" changes={changes}>
       {choices.length ? (
         <Select label="New value" name="value" options={choices} initial={config.value} hint={hint} />
       ) : (
         <Input label="New value" name="value" defaultValue={editableValue(name, config.value)} hint={hint} />
       )}
       {config.is_set && <Checkbox label="Use the default instead" name="reset" />}
-    </Action>
+    </PlanAction>
   );
 }
-
-const WARNINGS: Record<string, string> = {
-  "raftline.record.age.max.ms": "The group gives up on all older records, including those that are waiting now.",
-  "share.auto.offset.reset": "This does not affect the topics that the group already reads. For those, use Reset offsets.",
-};

@@ -1,6 +1,6 @@
 // Key-value tables: their keys, and the leases and locks of etcd tables.
 
-import { useState } from "preact/hooks";
+import { useEffect, useState } from "preact/hooks";
 import { useView } from "../api";
 import { readableBase64 } from "../bytes";
 import { Heading, href, LinkTo, Note, type PageProps, Select, Status, Tabs } from "../components/parts";
@@ -101,12 +101,26 @@ export function KeyValueTable({ name, tab = "keys" }: PageProps) {
   );
 }
 
+interface KeyPlace {
+  filter: string;
+  /** The start of every page up to the current one. */
+  cursors: string[];
+  /** The end of the part of the current page in which no key matches. */
+  skipTo?: string;
+}
+
 function Keys({ name }: { name: string }) {
-  // `cursors` holds the start of every page up to the current one.
-  const [{ filter, cursors }, setPlace] = useState({ filter: "", cursors: [] as string[] });
+  const [{ filter, cursors, skipTo }, setPlace] = useState<KeyPlace>({ filter: "", cursors: [] });
   const [database, setDatabase] = useState("0");
-  const view = useView<KeyPage>("keys", { name, database, filter, cursor: cursors.at(-1) }, 3000);
+  const view = useView<KeyPage>("keys", { name, database, filter, cursor: skipTo ?? cursors.at(-1) }, 3000);
   const page = view.data;
+
+  // Redis matches a pattern against one part of the table at a time.
+  const isSearching = !!page?.cursor && !page.rows.length && page.cursor !== skipTo;
+  useEffect(() => {
+    if (isSearching) setPlace((old) => ({ ...old, skipTo: page.cursor! }));
+  }, [page]);
+
   const isEtcd = page?.api === "etcd";
 
   // An action applies to the database of the displayed keys, even while another one is loading.
@@ -146,7 +160,7 @@ function Keys({ name }: { name: string }) {
             label="Keys"
             rows={page.rows}
             rowKey={(it) => `${page.database}/${it.key}`}
-            empty={page.cursor ? "No key matches in this part of the table. Go to the next page." : "No keys to show."}
+            empty={page.cursor ? "Searching…" : "No keys to show."}
             columns={[
               { title: "Key", kind: "wide", cell: (it) => code(it.key) },
               { title: "Value", kind: "wide", cell: value },
@@ -162,7 +176,7 @@ function Keys({ name }: { name: string }) {
               },
             ]}
           />
-          {(page.cursor != null || cursors.length > 0) && (
+          {!isSearching && (page.cursor != null || cursors.length > 0) && (
             <div class="pager actions">
               <button disabled={!cursors.length} onClick={() => setPlace({ filter, cursors: cursors.slice(0, -1) })}>
                 Previous

@@ -1,8 +1,8 @@
 // The topic list, and a topic's page with its actions.
 
 import { useState } from "preact/hooks";
-import { get, type Listing, send, session, useView } from "../api";
-import { Action, type Closable, Dialog, Opener, pairs, type Values } from "../components/forms";
+import { type Listing, session, useView } from "../api";
+import { Opener, pairs, type Values } from "../components/forms";
 import { GroupState } from "../components/group-state";
 import { Lag } from "../components/lag";
 import {
@@ -20,23 +20,15 @@ import {
   TextArea,
 } from "../components/parts";
 import { clusterFigure, Hidden, HiddenNote } from "../components/permission";
-import { List, PAGE_ROWS, Table } from "../components/table";
-import { bytes, configValue, count, parseConfig, perSecond, plural } from "../format";
-import type {
-  NewTopic,
-  PartitionTotal,
-  ReaderFacts,
-  ReaderRow,
-  TopicOffsets,
-  TopicRow,
-  TopicSummary,
-  VisibleTotal,
-} from "../types";
+import { PlanAction, selectionOf } from "../components/plan";
+import { List, Table } from "../components/table";
+import { bytes, configValue, count, perSecond, plural } from "../format";
+import type { ReaderFacts, ReaderRow, TopicRow, TopicSummary, VisibleTotal } from "../types";
 import { TopicConfigs } from "./configs";
 import { Messages } from "./messages";
 import { Partitions, RaftState } from "./partitions";
 import { ProduceDialog } from "./produce";
-import { Restoring } from "./restore";
+import { RestoreLosses, Restoring } from "./restore";
 import { ReadOnlyReason, TraitBadges } from "./topic-traits";
 
 export function Topics() {
@@ -84,23 +76,25 @@ export function Topics() {
 const HiddenConfig = () => <Hidden needs="describe-configs on the topic" />;
 
 function CreateTopic() {
-  async function submit(values: Values) {
-    const name = values("name").trim();
-    const retention = values("retention.ms").trim();
-    if (/^\d+$/.test(retention)) throw new Error(`The retention needs a unit, such as ${retention}d or ${retention}ms.`);
+  function changes(values: Values) {
     const given = [...["cleanup.policy", "retention.ms"].map((key) => [key, values(key)] as const), ...pairs(values("configs"))];
-    const configs = Object.fromEntries(given.filter(([, value]) => value).map(([key, value]) => [key, parseConfig(key, value)]));
-    await send("PUT", "topic", { name }, {
+    const topic = {
+      name: values("name").trim(),
       partitions: Number(values("partitions")),
       replication: Number(values("replication")),
-      configs,
-    } satisfies NewTopic);
-    navigate("topics", name);
-    return `Created topic ${name}.`;
+      configs: Object.fromEntries(given.filter(([, value]) => value.trim())),
+    };
+    return [{ create_topic: topic }];
   }
+
   const policies = { "": "Default", delete: "delete", compact: "compact", "compact,delete": "compact,delete" };
   return (
-    <Action label="Create topic" kind="primary" submit={submit}>
+    <PlanAction
+      label="Create topic"
+      kind="primary"
+      changes={changes}
+      onDone={(values) => navigate("topics", values("name").trim())}
+    >
       <Input label="Name" name="name" required />
       <div class="row">
         <Input label="Partitions" name="partitions" type="number" min={1} placeholder="Default" />
@@ -111,7 +105,7 @@ function CreateTopic() {
         <Input label="Retention" name="retention.ms" placeholder="Default" hint="Such as 12h or 7d. -1 is unlimited." />
       </div>
       <TextArea label="Other configs" name="configs" hint="One NAME=VALUE on each line, such as retention.bytes=10GiB." />
-    </Action>
+    </PlanAction>
   );
 }
 
@@ -132,20 +126,8 @@ export function Topic({ name, tab }: PageProps) {
           />
         )}
         {topic?.may_add_partitions && <AddPartitions name={name} partitions={topic.partitions} />}
-        {topic?.may_delete_records && (
-          <Opener
-            label="Delete records"
-            kind="danger"
-            dialog={(close) => <DeleteRecords name={name} id={topic.id} close={close} />}
-          />
-        )}
-        {topic?.may_delete && (
-          <Opener
-            label="Delete topic"
-            kind="danger"
-            dialog={(close) => <DeleteTopic name={name} id={topic.id} close={close} />}
-          />
-        )}
+        {topic?.may_delete_records && <DeleteRecords name={name} />}
+        {topic?.may_delete && <DeleteTopic name={name} />}
       </Heading>
       <Status view={view} />
       {topic && (
@@ -166,6 +148,7 @@ function TopicDetails({ name, topic, tab }: { name: string; topic: TopicSummary;
   return (
     <>
       {topic.traits.restoring && session.may_describe && <Restoring topic={name} />}
+      {topic.traits.restored && session.may_describe && <RestoreLosses topic={name} />}
       <Facts
         isInline
         facts={{
@@ -221,83 +204,54 @@ function TopicDetails({ name, topic, tab }: { name: string; topic: TopicSummary;
 }
 
 function AddPartitions({ name, partitions }: { name: string; partitions: number }) {
-  async function submit(values: Values) {
-    const total = Number(values("total"));
-    await send("PUT", "partitions", { name }, { total } satisfies PartitionTotal);
-    return `${name} now has ${plural(total, "partition")}.`;
-  }
   return (
-    <Action label="Add partitions" submit={submit}>
+    <PlanAction label="Add partitions" changes={(values) => [{ add_partitions: { name, total: Number(values("total")) } }]}>
       <p>
         {name} has {plural(partitions, "partition")}. Partitions cannot be removed again, and keys may move to other partitions.
       </p>
       <Input label="New total" name="total" type="number" min={partitions + 1} required />
-    </Action>
+    </PlanAction>
   );
 }
 
-/** The topic as it was when a dialog opened. A topic that is recreated meanwhile has another id, and is not affected. */
-type Target = Closable & { name: string; id: string };
+const DeleteTopic = ({ name }: { name: string }) => (
+  <PlanAction
+    label="Delete topic"
+    title={`Delete topic ${name}?`}
+    kind="danger"
+    preview="open"
+    typedName={name}
+    changes={() => [{ delete_topic: { name } }]}
+    onDone={() => navigate("topics")}
+  />
+);
 
-const NameCheck = ({ name }: { name: string }) => <Input label={`Type ${name} to confirm`} name="confirmation" required />;
+const DeleteRecords = ({ name }: { name: string }) => (
+  <PlanAction
+    label="Delete records"
+    title={`Delete records of ${name}?`}
+    kind="danger"
+    preview="button"
+    typedName={name}
+    changes={(values) => [{ delete_records: { selections: [selectionOf([name], values)] } }]}
+    offsetColumn={{ title: "Records", kind: "number", cell: (it) => count(it.to - (it.from ?? 0)) }}
+    onAttempt={() => dispatchEvent(new Event("records-changed"))}
+  >
+    <p>This permanently deletes the oldest records. The topic and its configs remain.</p>
+    <DeletionFields />
+  </PlanAction>
+);
 
-function checkName(values: Values, name: string) {
-  if (values("confirmation").trim() !== name) throw new Error("Nothing was deleted: the name does not match.");
-}
+function DeletionFields() {
+  const [position, setPosition] = useState("end");
+  const positions = { end: "All", offset: "Below an offset", time: "Older than a time" };
 
-function DeleteTopic({ name, id: current, close }: Target) {
-  const [id] = useState(current);
-  async function submit(values: Values) {
-    checkName(values, name);
-    await send("DELETE", "topic", { name, id });
-    navigate("topics");
-    return `Deleted topic ${name}.`;
-  }
   return (
-    <Dialog title={`Delete topic ${name}?`} confirm="Delete topic" isDestructive submit={submit} close={close}>
-      <p>This permanently deletes the topic and all its records.</p>
-      <NameCheck name={name} />
-    </Dialog>
-  );
-}
-
-function DeleteRecords({ name, id: current, close }: Target) {
-  const [id] = useState(current);
-  const [from, setFrom] = useState("end");
-  async function submit(values: Values) {
-    checkName(values, name);
-    const number = from === "time" ? Math.max(0, Date.parse(values("time"))) : values("offset");
-    const [{ rows }, only] = [await get<TopicOffsets>("offsets", { name, from, number }), values("partition")];
-    const ends = [...rows.entries()]
-      .filter(([partition]) => !only || partition === Number(only))
-      .map(([partition, range]) => {
-        if (!range) throw new Error(`Nothing was deleted, because partition ${partition} has no leader. Try again.`);
-        // An offset beyond the end is passed on, so that the broker rejects it instead of deleting everything.
-        return [partition, from === "offset" ? Number(number) : range[0]];
-      });
-    if (!ends.length) throw new Error(`The topic has no partition ${only}.`);
-    try {
-      for (let at = 0; at < ends.length; at += PAGE_ROWS)
-        await send("DELETE", "records", { name, id }, { up_to: ends.slice(at, at + PAGE_ROWS) });
-    } finally {
-      dispatchEvent(new Event("records-changed"));
-    }
-    return `Deleted records in ${plural(ends.length, "partition")}.`;
-  }
-  return (
-    <Dialog title={`Delete records of ${name}?`} confirm="Delete records" isDestructive submit={submit} close={close}>
-      <p>This permanently deletes the oldest records. The topic and its configs remain.</p>
-      <div class="row">
-        <Select
-          label="Records"
-          options={{ end: "All", offset: "Below an offset", time: "Older than a time" }}
-          onChange={setFrom}
-        />
-        {from === "offset" && <Input label="First offset to keep" name="offset" type="number" min={0} required />}
-        {from === "time" && <Input label="Local time" name="time" type="datetime-local" step={1} required />}
-        <Input label="Partition" name="partition" type="number" min={0} placeholder="All" />
-      </div>
-      <NameCheck name={name} />
-    </Dialog>
+    <div class="row">
+      <Select label="Records" name="position" options={positions} onChange={setPosition} />
+      {position === "offset" && <Input label="First offset to keep" name="offset" type="number" min={0} required />}
+      {position === "time" && <Input label="Local time" name="time" type="datetime-local" step={1} required />}
+      <Input label="Partition" name="partition" type="number" min={0} placeholder="All" />
+    </div>
   );
 }

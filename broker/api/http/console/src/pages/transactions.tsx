@@ -1,9 +1,8 @@
 // Transactional ids, and the transaction that each one has open.
 
-import { send } from "../api";
-import { Action } from "../components/forms";
 import { Badge, Facts, Heading, LinkTo, type PageProps, Time } from "../components/parts";
 import { HiddenNote } from "../components/permission";
+import { PlanAction } from "../components/plan";
 import { List } from "../components/table";
 import { duration } from "../format";
 import type { TransactionListFacts, TransactionPartition, TransactionRow, TransactionSummary } from "../types";
@@ -37,7 +36,6 @@ export function Transactions() {
 }
 
 export function Transaction({ name }: PageProps) {
-  const abort = () => send("DELETE", "transaction", { name }).then(() => `Aborted the transaction of ${name}.`);
   return (
     <List<TransactionPartition, TransactionSummary>
       label="Partitions"
@@ -48,13 +46,17 @@ export function Transaction({ name }: PageProps) {
       above={(it) => (
         <>
           <Heading title={name} parent={["Transactions", "transactions"]}>
-            {it?.may_abort && (
-              <Action label="Abort transaction" title={`Abort the transaction of ${name}?`} kind="danger" submit={abort}>
-                <p>
-                  The ongoing transaction is aborted, as after a timeout. Consumers that read committed records never see its
-                  records.
-                </p>
-              </Action>
+            {it && (
+              <PlanAction
+                isHidden={!it.may_abort}
+                label="Abort transaction"
+                title={`Abort the transaction of ${name}?`}
+                kind="danger"
+                preview="open"
+                changes={() => [{ abort_transaction: name }]}
+              >
+                <p>The ongoing transaction is aborted, as after a timeout.</p>
+              </PlanAction>
             )}
           </Heading>
           {it?.sees_all === false && <HiddenNote what="partitions" needs="describe on its topic" />}

@@ -43,7 +43,7 @@ struct Rebalance {
 }
 
 #[derive(Serialize)]
-#[cfg_attr(test, derive(ts_rs::TS))]
+#[cfg_attr(test, derive(ts_rs::TS), ts(rename = "RebalancePlan"))]
 pub(super) struct Plan {
     moves: Vec<Move>,
     moves_total: u64,

@@ -1,11 +1,12 @@
 //! Reads whole records from any leader, with a viewer's permissions and within a budget.
 
-use crate::console::{Viewer, not_found, offsets, unavailable};
+use crate::console::{Viewer, not_found, unavailable};
 use crate::json::HttpError;
 use crate::limits::{REDRIVE_READ_BYTES_MAX, REDRIVE_RETRIES_MAX, REDRIVE_RETRY_PAUSE};
 use bytes::Bytes;
 use raftline_admin::blocking::spawn_blocking;
 use raftline_admin::inspection::excerpts::Excerpt;
+use raftline_admin::offsets;
 use raftline_proto::access::{Operation, QuotaKind, Resource};
 use raftline_proto::batch::{BatchError, BatchView};
 use raftline_proto::ids::{NodeId, Offset, PartitionIndex};
@@ -14,6 +15,7 @@ use raftline_proto::transactions::Isolation;
 use raftline_redrive::progress::{self, ForeignRecord, LetterPartition, RedriveProgress};
 use raftline_redrive::{ConsumedRecord, Header, TopicPartition};
 use raftline_services::inquiry::{BrowseFrom, Inquiry};
+use raftline_services::limits::FORWARD_TIMEOUT;
 use raftline_shard::image::{MetadataImage, TopicImage};
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -63,7 +65,7 @@ impl Logs {
     }
 
     pub fn leader(&self, record: &PartitionRecord) -> Result<NodeId, HttpError> {
-        offsets::by_leader(&self.viewer, [record])
+        offsets::by_leader(&self.viewer.broker, [record])
             .into_keys()
             .next()
             .ok_or_else(no_leader)
@@ -76,7 +78,8 @@ impl Logs {
     ) -> Result<Range<Offset>, HttpError> {
         // The first redrive has just created the progress topic, which may not have a leader yet.
         for _ in 0..REDRIVE_RETRIES_MAX {
-            let mut found = offsets::bounds(&self.viewer, vec![record], isolation).await;
+            let mut found =
+                offsets::bounds(&self.viewer.broker, &[record], isolation, FORWARD_TIMEOUT).await;
             if let Some(range) = found.pop().flatten() {
                 return Ok(Offset(range.start)..Offset(range.end));
             }
@@ -118,8 +121,14 @@ impl Logs {
         topic: &TopicImage,
         progress: &RedriveProgress,
     ) -> Result<Vec<LetterPartition>, HttpError> {
-        let records = topic.partitions.iter().collect();
-        let ranges = offsets::bounds(&self.viewer, records, Isolation::ReadUncommitted).await;
+        let records: Vec<_> = topic.partitions.iter().collect();
+        let ranges = offsets::bounds(
+            &self.viewer.broker,
+            &records,
+            Isolation::ReadUncommitted,
+            FORWARD_TIMEOUT,
+        )
+        .await;
         let id = topic.id.to_string();
 
         let mut partitions = Vec::new();

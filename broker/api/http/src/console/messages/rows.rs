@@ -77,7 +77,13 @@ impl Selection {
     pub(super) fn new(query: &ViewQuery) -> Result<Self, HttpError> {
         let malformed = |error: CodecError| HttpError::malformed(error.to_string());
         let search = (!query.filter.is_empty()).then(|| Search::new(&query.filter));
-        let filter = (!query.condition.trim().is_empty()).then(|| Filter::parse(&query.condition));
+        let zone = if query.zone.is_empty() {
+            "UTC"
+        } else {
+            &query.zone
+        };
+        let filter = (!query.condition.trim().is_empty())
+            .then(|| Filter::parse_in_zone(&query.condition, zone));
 
         Ok(Self {
             topic: query.name.clone(),

@@ -26,38 +26,28 @@ ConsoleTopicConfigs GET /console/api/topic-configs?name=t describe-configs topic
 ConsoleBrokerConfigs GET /console/api/broker-configs describe-configs cluster
 ConsoleGroups GET /console/api/groups describe group:g | describe cluster
 ConsoleGroup GET /console/api/group?name=g describe group:g
-ConsoleGroupHistory GET /console/api/group-history?name=g describe group:g
+ConsoleGroupLag GET /console/api/group-lag?name=g describe group:g
+ConsolePlan PUT /console/api/plan
+ConsoleApply PUT /console/api/changes
+ConsoleCheckTimestamp GET /console/api/timestamp?name=t describe topic:t
+ConsoleUndrain DELETE /console/api/drain alter cluster
 ConsoleLaggingGroups GET /console/api/lagging-groups describe cluster
 ConsoleSubjects GET /console/api/subjects describe topic:t
 ConsoleSubject GET /console/api/subject?name=t-value describe topic:t
 ConsoleSchema GET /console/api/schema?number=1 describe topic:t
 ConsoleUsers GET /console/api/users describe cluster
 ConsoleAcls GET /console/api/acls describe cluster
-ConsoleAlterTopic PUT /console/api/topic-configs?name=t alter-configs topic:t
 ConsoleTransfer PUT /console/api/leader alter cluster
 ConsoleTopic GET /console/api/topic?name=t describe topic:t
-ConsoleCreateTopic PUT /console/api/topic?name=t create topic:t | create cluster
-ConsoleDeleteTopic DELETE /console/api/topic?name=gone delete topic:gone | delete cluster
-ConsoleAddPartitions PUT /console/api/partitions?name=t alter topic:t
 ConsoleMessages GET /console/api/messages?name=t&ranges=0:0:1 read topic:t
 ConsoleTemplate GET /console/api/template?number=1 describe topic:t
 ConsoleEncode PUT /console/api/encoding?name=t write topic:t
 ConsoleParseLines PUT /console/api/lines?name=t write topic:t
 ConsoleProduceBatch PUT /console/api/batch?name=t write topic:t
 ConsoleProduce PUT /console/api/records?name=t write topic:t
-ConsoleDeleteRecords DELETE /console/api/records?name=t delete topic:t
 ConsoleOffsets GET /console/api/offsets?name=t describe topic:t
 ConsoleReaders GET /console/api/readers?name=t describe topic:t
-ConsolePreviewReset GET /console/api/reset?name=g&topic=t describe group:g, describe topic:t
-ConsoleResetOffsets PUT /console/api/reset?name=g read group:g
-ConsoleDeleteGroup DELETE /console/api/group?name=gone delete group:gone
-ConsoleSetUser PUT /console/api/users?name=gone alter cluster
-ConsoleDeleteUser DELETE /console/api/users?name=gone alter cluster
-ConsoleCreateAcl PUT /console/api/acls alter cluster
-ConsoleDeleteAcl DELETE /console/api/acls alter cluster
 ConsoleQuotas GET /console/api/quotas describe-configs cluster
-ConsoleSetQuota PUT /console/api/quotas alter-configs cluster
-ConsoleCreateAcls PUT /console/api/acl-batch alter cluster
 ConsoleBrokerReplicas GET /console/api/broker-replicas describe cluster
 ConsoleHistory GET /console/api/history describe cluster
 ConsoleAlterBroker PUT /console/api/broker alter-configs cluster
@@ -72,14 +62,9 @@ ConsoleStartRebalance PUT /console/api/rebalance alter cluster
 ConsoleCancelRebalance DELETE /console/api/rebalance alter cluster
 ConsoleTransactions GET /console/api/transactions describe transactional-id:x
 ConsoleTransaction GET /console/api/transaction?name=x describe transactional-id:x
-ConsoleAbort DELETE /console/api/transaction?name=x write transactional-id:x
 ConsoleShareGroups GET /console/api/share-groups?filter=workers describe group:workers | describe cluster
 ConsoleShareGroup GET /console/api/share-group?name=missing describe group:missing
-ConsoleDeleteShareGroup DELETE /console/api/share-group?name=gone delete group:gone
-ConsolePreviewShareReset GET /console/api/share-reset?name=missing describe group:missing
-ConsoleResetShareGroup PUT /console/api/share-reset?name=gone read group:gone
 ConsoleShareConfigs GET /console/api/share-configs?name=workers describe-configs group:workers
-ConsoleAlterShareGroup PUT /console/api/share-configs?name=gone alter-configs group:gone
 ConsoleLetters GET /console/api/letters?name=t read topic:t
 ConsoleRedrive PUT /console/api/redrive?name=t read topic:t, read topic:raftline-redrives, write topic:raftline-redrives, write transactional-id:raftline-redrive-t
 ConsoleKey GET /console/api/key?name=t read topic:t
@@ -176,6 +161,50 @@ fn permission_table_covers_every_http_route() {
         6,
         "only the routes with an optional subject have two lines: {lines:?}"
     );
+}
+
+/// One line per kind of change: its JSON, the permissions of its plan, and those that make it.
+const CHANGE_PERMISSIONS: &str = r#"{"create_topic": {"name": "t"}}; describe topic:t | create topic:t | create cluster; create topic:t | create cluster
+{"delete_topic": {"name": "gone"}}; describe topic:gone | delete topic:gone | delete cluster; delete topic:gone | delete cluster
+{"alter_topic": {"name": "t"}}; describe-configs topic:t; alter-configs topic:t
+{"add_partitions": {"name": "t"}}; describe topic:t; alter topic:t
+{"delete_records": {"selections": [{"topics": ["t"], "start": true}]}}; describe topic:t; delete topic:t
+{"reset_offsets": {"group": "gone", "selections": [{"topics": ["t"], "end": true}]}}; describe group:gone, describe topic:t; read group:gone, read topic:t
+{"delete_group": {"group": "gone"}}; describe group:gone; delete group:gone
+{"delete_group": {"group": "gone", "is_share": true, "topic": "t"}}; describe group:gone, describe topic:t; delete group:gone, read topic:t
+{"alter_group": {"name": "gone"}}; describe-configs group:gone; alter-configs group:gone
+{"create_acl": {}}; describe cluster; alter cluster
+{"delete_acl": {}}; describe cluster; alter cluster
+{"set_quota": {}}; describe-configs cluster; alter-configs cluster
+{"create_user": {"name": "new"}}; describe cluster; alter cluster
+{"set_password": {"name": "gone"}}; describe cluster; alter cluster
+{"delete_user": "gone"}; describe cluster; alter cluster
+{"abort_transaction": "gone"}; describe transactional-id:gone; write transactional-id:gone"#;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn every_kind_of_change_requires_its_permissions() {
+    let secured = start_with_resources().await;
+
+    for line in CHANGE_PERMISSIONS.lines() {
+        let parts: Vec<&str> = line.split("; ").collect();
+        let body = format!(r#"{{"changes": [{}]}}"#, parts[0]);
+
+        for (route, permissions) in [("plan", parts[1]), ("changes", parts[2])] {
+            let request = format!("PUT /console/api/{route}");
+
+            for (user, lacking) in users(&secured, permissions).await {
+                let said = secured.http(&secured.bearer(&user), &request, &body).await;
+                let is_denied = said.starts_with("HTTP/1.1 403");
+                assert_eq!(
+                    is_denied,
+                    lacking.is_some(),
+                    "{request} {body} by `{user}`: {said}"
+                );
+            }
+        }
+    }
+
+    secured.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,12 +1,15 @@
-//! Converts the group coordinator's errors into gRPC errors.
+//! Converts the errors of consumer groups and share groups into gRPC errors.
 
-use crate::errors::{OUTCOME_UNKNOWN, display_name, error, rejection};
+use super::{OUTCOME_UNKNOWN, display_name, error, rejection};
+use raftline_coordinators::consumer_groups::limits::NAME_BYTES_MAX;
 use raftline_coordinators::consumer_groups::types::GroupError;
 use raftline_proto::api::{Error, ErrorCode};
+use raftline_proto::shares::{Code, Failure};
+use raftline_services::broker::Broker;
 use raftline_services::groups::no_group_coordinator;
 
 /// Converts the coordinator's error for a request about `group`.
-pub(super) fn refusal(group: &str, found: &GroupError) -> Error {
+pub fn refusal(group: &str, found: &GroupError) -> Error {
     let group = display_name(group);
     match found {
         GroupError::NotCoordinator => rejection(no_group_coordinator(&group, None)),
@@ -87,7 +90,8 @@ pub(super) fn refusal(group: &str, found: &GroupError) -> Error {
     }
 }
 
-pub(super) fn not_found(group: &str) -> Error {
+/// Returns the error for a consumer group that does not exist.
+pub fn not_found(group: &str) -> Error {
     error(
         ErrorCode::GroupNotFound,
         format!(
@@ -98,7 +102,8 @@ pub(super) fn not_found(group: &str) -> Error {
     )
 }
 
-pub(super) fn not_empty(group: &str) -> Error {
+/// Returns the error for a change that needs a group without members.
+pub fn not_empty(group: &str) -> Error {
     let group = display_name(group);
     error(
         ErrorCode::GroupNotEmpty,
@@ -108,7 +113,8 @@ pub(super) fn not_empty(group: &str) -> Error {
     )
 }
 
-pub(super) fn other_protocol(group: &str) -> Error {
+/// Returns the error for a group whose members use a different protocol.
+pub fn other_protocol(group: &str) -> Error {
     error(
         ErrorCode::GroupTypeMismatch,
         format!(
@@ -117,4 +123,60 @@ pub(super) fn other_protocol(group: &str) -> Error {
             display_name(group)
         ),
     )
+}
+
+/// Rejects an id that no group can have.
+pub fn check_name(group: &str) -> Result<(), Error> {
+    let size = group.len();
+    if size == 0 || size > NAME_BYTES_MAX {
+        let text =
+            format!("a group name must have 1 to {NAME_BYTES_MAX} bytes, but this one has {size}");
+        return Err(error(ErrorCode::InvalidRequest, text));
+    }
+    Ok(())
+}
+
+/// Fails if a share group has this id. Call it before a request that would create a consumer group.
+pub async fn check_not_share_group(broker: &Broker, group: &str) -> Result<(), Error> {
+    if !broker.shares.exists(group).await {
+        return Ok(());
+    }
+    let text = format!(
+        "`{}` is a share group, not a consumer group: choose another id, or see `raftline share --help`",
+        display_name(group)
+    );
+    Err(error(ErrorCode::GroupTypeMismatch, text))
+}
+
+/// Converts an error of a share coordinator or a queue.
+pub fn share_error(failure: Failure) -> Error {
+    let code = match failure.code() {
+        Code::UnknownTopicOrPartition | Code::UnknownTopicId => ErrorCode::UnknownTopicOrPartition,
+        Code::NotLeaderOrFollower | Code::FencedStateEpoch => ErrorCode::NotLeader,
+        // The coordinator may have appended the request's record before it lost its leadership.
+        Code::RequestTimedOut | Code::CoordinatorNotAvailable | Code::NotCoordinator => {
+            ErrorCode::TimedOut
+        }
+        Code::CoordinatorLoadInProgress => ErrorCode::Busy,
+        Code::InvalidGroupId
+        | Code::InvalidRequest
+        | Code::UnsupportedVersion
+        | Code::Unspecified => ErrorCode::InvalidRequest,
+        Code::UnknownMemberId => ErrorCode::UnknownMember,
+        Code::FencedMemberEpoch => ErrorCode::FencedMemberEpoch,
+        Code::NonEmptyGroup => ErrorCode::GroupNotEmpty,
+        Code::GroupIdNotFound => ErrorCode::GroupNotFound,
+        Code::GroupMaxSizeReached => ErrorCode::LimitExceeded,
+        Code::InvalidRecordState => ErrorCode::RecordNotLocked,
+    };
+
+    error(code, failure.message)
+}
+
+/// Converts the error of a request that creates its group. Such a group is not found only if its id is taken.
+pub fn creation_error(failure: Failure) -> Error {
+    match failure.code() == Code::GroupIdNotFound {
+        true => error(ErrorCode::GroupTypeMismatch, failure.message),
+        false => share_error(failure),
+    }
 }
