@@ -9,6 +9,7 @@ mod calls;
 mod diagnostics;
 mod groups;
 mod links;
+mod management;
 mod members;
 
 pub use members::{MoveOptions, Removal};
@@ -48,6 +49,7 @@ pub use balancer::{BalancerCallError, BalancerCalls};
 pub use groups::{GroupDescription, GroupPartition};
 pub(crate) use groups::{by_topic, flatten_partitions};
 pub use links::{LinkCallError, LinkCalls};
+pub use management::ChangeError;
 pub use offsets::OffsetReset;
 pub use schemas::SchemaName;
 pub(crate) use shares::queue_stub;

@@ -88,7 +88,8 @@ pub use admin::{
 };
 #[doc(hidden)]
 pub use admin::{
-    BackupCallError, BackupCalls, BalancerCallError, BalancerCalls, LinkCallError, LinkCalls,
+    BackupCallError, BackupCalls, BalancerCallError, BalancerCalls, ChangeError, LinkCallError,
+    LinkCalls,
 };
 pub use attempt::AttemptKind;
 pub use client::Client;

@@ -153,8 +153,10 @@ async fn dispatch(
             .map(|()| ExitCode::SUCCESS),
         Command::Cluster(command) => cluster::run(&common, command).await,
         Command::Partition(command) => run_bounded(&common, partition::run(&common, command)).await,
-        // The timeout starts after the input has been read.
-        Command::Group(command @ group::GroupCommand::Import(_)) => group::run(&common, command)
+        // The timeout starts after the input has been read, or the question has been answered.
+        Command::Group(
+            command @ (group::GroupCommand::Import(_) | group::GroupCommand::Delete(_)),
+        ) => group::run(&common, command)
             .await
             .map(|()| ExitCode::SUCCESS),
         Command::Group(command) => run_bounded(&common, group::run(&common, command)).await,

@@ -15,6 +15,7 @@ pub mod lines;
 pub mod login;
 pub mod output;
 pub mod partitions;
+pub mod plans;
 pub mod processes;
 pub(crate) mod progress;
 pub(crate) mod requests;

@@ -1,15 +1,16 @@
 //! `raftline acl`: creates, lists, deletes and tests ACLs.
 
-use super::acl_mistakes::{PrincipalMistake, has_partial_wildcard, principal_mistake};
-use crate::support::failure::{Code, failure, require};
+use crate::support::failure::{Code, failure};
 use crate::support::global_options::GlobalOptions;
 use crate::support::output::table;
+use crate::support::plans::{DryRun, Request, note_unneeded};
 use clap::{Args, Subcommand};
+use raftline_admin::changes::access::{acl_text, check_principal, parse_principal, parse_resource};
 use raftline_proto::access::Resource;
 use raftline_proto::access::{
-    Acl, AclFilter, CLUSTER_NAME, Hosts, Operation, PatternFilter, PatternType, Permission,
-    ResourceType,
+    Acl, AclFilter, Hosts, Operation, PatternFilter, PatternType, Permission, ResourceType,
 };
+use raftline_proto::management::change::Kind;
 use serde_json::{Value, json};
 use std::io::Write;
 use std::net::IpAddr;
@@ -24,10 +25,10 @@ pub enum AclCommand {
     #[command(visible_alias = "ls")]
     List {
         /// Show only the ACLs of this user, or of Group:NAME.
-        #[arg(long, value_parser = principal)]
+        #[arg(long, value_parser = parse_principal)]
         user: Option<String>,
         /// TYPE:NAME or cluster. Matching prefix and wildcard ACLs are listed too.
-        #[arg(long, value_parser = resource)]
+        #[arg(long, value_parser = parse_resource)]
         resource: Option<NamedResource>,
     },
     /// Delete ACLs. Give the same arguments that you gave to `acl create`.
@@ -35,12 +36,12 @@ pub enum AclCommand {
     /// Check a user's permission and show the deciding rule (exit code 10 if denied).
     Test {
         /// The user name.
-        #[arg(value_parser = principal)]
+        #[arg(value_parser = parse_principal)]
         user: String,
         /// The operation to test, such as read, write or describe.
         operation: Operation,
         /// topic:NAME, group:NAME, transactional-id:NAME or cluster.
-        #[arg(value_parser = resource)]
+        #[arg(value_parser = parse_resource)]
         resource: NamedResource,
         /// The client's IP address [default: consider only ACLs that apply to every host].
         #[arg(long)]
@@ -57,14 +58,14 @@ type NamedResource = (ResourceType, String);
 #[derive(Debug, Args)]
 pub struct AclArgs {
     /// NAME, User:NAME or Group:NAME; '*' matches all users.
-    #[arg(value_parser = principal)]
+    #[arg(value_parser = parse_principal)]
     user: String,
     /// Comma-separated list of: all, read, write, create, delete, alter, describe, describe-configs, alter-configs,
     /// idempotent-write.
     #[arg(value_parser = operations)]
     operations: Box<[Operation]>,
     /// topic:NAME, group:NAME, transactional-id:NAME or cluster; the name '*' matches all names.
-    #[arg(required = true, value_parser = resource)]
+    #[arg(required = true, value_parser = parse_resource)]
     resources: Vec<NamedResource>,
     /// Treat the resource names as prefixes.
     #[arg(long)]
@@ -75,6 +76,8 @@ pub struct AclArgs {
     /// Apply only to these client addresses or ranges, such as 10.0.0.0/8.
     #[arg(long, value_delimiter = ',', default_value = "*")]
     host: Vec<Hosts>,
+    #[command(flatten)]
+    preview: DryRun,
 }
 
 /// The exit code of `acl test` when access is denied.
@@ -87,7 +90,7 @@ const DENIED: u8 = 10;
 pub async fn run(common: &GlobalOptions, command: AclCommand) -> anyhow::Result<ExitCode> {
     let admin = common.client().await?.admin();
     let listed = admin.acls().await?;
-    if !listed.enforced && !matches!(command, AclCommand::Test { .. }) {
+    if !listed.enforced && !matches!(command, AclCommand::Test { .. } | AclCommand::Create(_)) {
         let _ = writeln!(
             std::io::stderr(),
             "note: ACLs are not enforced until the brokers run with --acls enforce"
@@ -96,22 +99,22 @@ pub async fn run(common: &GlobalOptions, command: AclCommand) -> anyhow::Result<
 
     let mut acls = listed.acls.clone();
     match command {
-        AclCommand::Create(args) => {
-            check_principal(&args.user, listed.reads_groups)?;
+        AclCommand::Create(ref args) | AclCommand::Delete(ref args) => {
+            let kind = if matches!(command, AclCommand::Create(_)) {
+                Kind::CreateAcl
+            } else {
+                Kind::DeleteAcl
+            };
             acls = args.acls()?;
-            acls.iter().try_for_each(check_wildcard)?;
-            admin.alter_acls(&acls, &[]).await?;
-        }
-        AclCommand::Delete(args) => {
-            let there = std::mem::replace(&mut acls, args.acls()?);
-            for acl in &acls {
-                require!(
-                    there.contains(acl),
-                    Code::NotFound,
-                    "ACL `{acl}` does not exist, so nothing was deleted: see `raftline acl list`"
-                );
-            }
-            admin.alter_acls(&[], &acls).await?;
+
+            let request = Request::new(
+                "change the ACLs",
+                acls.iter().map(|acl| kind(acl_text(acl))),
+            );
+            let Some(plans) = request.run(common, &admin, args.preview).await? else {
+                return Ok(ExitCode::SUCCESS);
+            };
+            note_unneeded(&plans);
         }
         AclCommand::List { user, resource } => {
             let (resource_type, name) = resource.unzip();
@@ -131,7 +134,8 @@ pub async fn run(common: &GlobalOptions, command: AclCommand) -> anyhow::Result<
             host,
             groups,
         } => {
-            check_principal(&user, listed.reads_groups)?;
+            check_principal(&user, listed.reads_groups)
+                .map_err(|why| failure!(Code::InvalidArgument, "{why}"))?;
             let groups: Vec<String> = groups
                 .iter()
                 .map(|name| name.strip_prefix("Group:").unwrap_or(name).to_owned())
@@ -238,39 +242,6 @@ impl AclArgs {
     }
 }
 
-/// Rejects a resource name with a partial wildcard, such as `topic:orders*`.
-fn check_wildcard(acl: &Acl) -> anyhow::Result<()> {
-    require!(
-        !has_partial_wildcard(acl),
-        Code::InvalidArgument,
-        "`{}` would be matched literally, because * is a wildcard only on its own. To match all names, use * \
-         alone. To match a prefix, leave out the * and add --prefixed",
-        acl.pattern.name
-    );
-    Ok(())
-}
-
-/// Rejects a principal that no client of this cluster can have, because its ACLs would have no effect.
-fn check_principal(principal: &str, reads_groups: bool) -> anyhow::Result<()> {
-    let message = match principal_mistake(principal, reads_groups) {
-        None => return Ok(()),
-        Some(PrincipalMistake::GroupWildcard) => {
-            "`Group:*` would match only a group that is named *. To match all users, use * alone"
-                .to_owned()
-        }
-        Some(PrincipalMistake::UnknownType) => format!(
-            "`{principal}` would match no client. Write NAME or User:NAME for a user, and Group:NAME for a group or \
-             role from OAuth tokens. If this is a user's name, write User:{principal}"
-        ),
-        Some(PrincipalMistake::GroupsNotRead) => format!(
-            "`{principal}` would match no client, because the brokers do not read groups from OAuth tokens. Start \
-             them with --oauth-groups-claim"
-        ),
-    };
-
-    Err(failure!(Code::InvalidArgument, "{message}"))
-}
-
 const COLUMNS: [&str; 7] = [
     "PERMISSION",
     "PRINCIPAL",
@@ -312,57 +283,6 @@ fn document(acl: &Acl) -> Value {
     Value::Object(fields)
 }
 
-/// Parses a user's name or a principal. A name may contain colons, so only the common principal types count as types.
-/// Kafka's tools and cluster links can store ACLs of those types, which must be possible to list and to delete.
-fn principal(text: &str) -> Result<String, &'static str> {
-    let prefix = text.split_once(':').map_or("", |(prefix, _)| prefix);
-    if ["group", "role", "user"].contains(&prefix.to_ascii_lowercase().as_str()) && prefix != "User"
-    {
-        return Ok(text.to_owned());
-    }
-
-    match text.strip_prefix("User:").unwrap_or(text) {
-        "" => Err("expected the name of a user"),
-        name => Ok(format!("User:{name}")),
-    }
-}
-
 fn operations(text: &str) -> Result<Box<[Operation]>, String> {
     text.split(',').map(str::parse).collect()
-}
-
-fn resource(text: &str) -> Result<NamedResource, &'static str> {
-    let (resource_type, name) = text.split_once(':').unwrap_or((text, ""));
-    match resource_type.parse() {
-        Ok(ResourceType::Cluster) => Ok((ResourceType::Cluster, CLUSTER_NAME.to_owned())),
-        Ok(resource_type) if !name.is_empty() => Ok((resource_type, name.to_owned())),
-        _ => Err("expected topic:NAME, group:NAME, transactional-id:NAME or cluster"),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn another_type_of_principal_never_becomes_a_user() {
-        for text in ["Group:*", "group:eng", "Role:admin", "user:ann"] {
-            assert_eq!(principal(text).unwrap(), text);
-            assert!(check_principal(text, true).is_err(), "{text}");
-        }
-    }
-
-    #[test]
-    fn a_name_may_contain_colons() {
-        for (text, expected) in [
-            ("ann", "User:ann"),
-            ("group", "User:group"),
-            ("Group:eng:on-call", "Group:eng:on-call"),
-            ("User:Group:eng", "User:Group:eng"),
-            ("system:serviceaccount:a", "User:system:serviceaccount:a"),
-        ] {
-            assert_eq!(principal(text).unwrap(), expected);
-            assert!(check_principal(expected, true).is_ok(), "{text}");
-        }
-    }
 }

@@ -3,10 +3,12 @@
 use crate::support::failure::{Code, failure, require};
 use crate::support::global_options::GlobalOptions;
 use crate::support::output::{json_object, table};
-use crate::support::units;
+use crate::support::plans::{DryRun, Request, note_unneeded};
 use clap::{Args, Subcommand};
+use raftline_admin::changes::access::{parse_entity, parse_rate, quota_text};
 use raftline_client::descriptions::Quota;
 use raftline_proto::access::{QuotaEntity, QuotaKind, QuotaRate};
+use raftline_proto::management::change::Kind;
 use serde_json::{Value, json};
 
 /// The subcommands of `raftline quota`.
@@ -22,6 +24,8 @@ pub enum QuotaCommand {
         /// second).
         #[arg(required = true, value_name = "KEY=RATE", value_parser = rate)]
         rates: Vec<(QuotaKind, QuotaRate)>,
+        #[command(flatten)]
+        preview: DryRun,
     },
     /// List quotas, optionally for one user, client id or address.
     #[command(visible_aliases = ["describe", "ls"])]
@@ -32,6 +36,8 @@ pub enum QuotaCommand {
         entity: EntityArgs,
         /// Delete only these quota keys.
         keys: Vec<QuotaKind>,
+        #[command(flatten)]
+        preview: DryRun,
     },
 }
 
@@ -66,7 +72,7 @@ pub async fn run(common: &GlobalOptions, command: QuotaCommand) -> anyhow::Resul
 
     let mut quotas = admin.quotas().await?;
     match command {
-        QuotaCommand::Create { rates, .. } => {
+        QuotaCommand::Create { rates, preview, .. } => {
             quotas = rates
                 .iter()
                 .map(|(kind, rate)| Quota {
@@ -75,14 +81,22 @@ pub async fn run(common: &GlobalOptions, command: QuotaCommand) -> anyhow::Resul
                     rate: Some(*rate),
                 })
                 .collect();
-            admin.alter_quotas(&quotas).await?;
+
+            let changes = rates
+                .iter()
+                .map(|(kind, rate)| Kind::SetQuota(quota_text(&entity, *kind, Some(*rate))));
+            let request = Request::new("set the quotas", changes);
+            let Some(plans) = request.run(common, &admin, preview).await? else {
+                return Ok(());
+            };
+            note_unneeded(&plans);
         }
         QuotaCommand::List(_) => quotas.retain(|quota| {
             entity
                 .parts()
                 .all(|part| quota.entity.parts().any(|own| own == part))
         }),
-        QuotaCommand::Delete { keys, .. } => {
+        QuotaCommand::Delete { keys, preview, .. } => {
             quotas.retain(|quota| {
                 quota.entity == entity && (keys.is_empty() || keys.contains(&quota.kind))
             });
@@ -92,18 +106,16 @@ pub async fn run(common: &GlobalOptions, command: QuotaCommand) -> anyhow::Resul
                 "no such quota is set for {entity}: see `raftline quota list`"
             );
 
-            admin
-                .alter_quotas(
-                    &quotas
-                        .iter()
-                        .cloned()
-                        .map(|quota| Quota {
-                            rate: None,
-                            ..quota
-                        })
-                        .collect::<Vec<_>>(),
-                )
-                .await?;
+            let changes = quotas
+                .iter()
+                .map(|quota| Kind::SetQuota(quota_text(&entity, quota.kind, None)));
+            if Request::new("delete the quotas", changes)
+                .run(common, &admin, preview)
+                .await?
+                .is_none()
+            {
+                return Ok(());
+            }
         }
     }
 
@@ -118,21 +130,20 @@ pub async fn run(common: &GlobalOptions, command: QuotaCommand) -> anyhow::Resul
 
 impl EntityArgs {
     fn parts(&self) -> anyhow::Result<QuotaEntity> {
-        let user = self
-            .user
-            .as_deref()
-            .map(|user| user.strip_prefix("User:").unwrap_or(user));
         let named = QuotaEntity::TYPES
             .into_iter()
-            .zip([user, self.client_id.as_deref(), self.ip.as_deref()])
+            .zip([
+                self.user.as_deref(),
+                self.client_id.as_deref(),
+                self.ip.as_deref(),
+            ])
             .filter(|(_, name)| name.is_some());
 
         let defaults = self
             .default
             .iter()
             .map(|entity_type| (entity_type.as_str(), None));
-        QuotaEntity::from_parts(named.chain(defaults))
-            .map_err(|why| failure!(Code::InvalidArgument, "{why}"))
+        parse_entity(named.chain(defaults)).map_err(|why| failure!(Code::InvalidArgument, "{why}"))
     }
 }
 
@@ -159,9 +170,6 @@ fn rate(text: &str) -> Result<(QuotaKind, QuotaRate), String> {
     const EXPECTED: &str =
         "expected KEY=RATE, such as producer_byte_rate=1048576 or consumer_byte_rate=10MiB";
     let (key, rate) = text.split_once('=').ok_or(EXPECTED)?;
-    let rate = rate
-        .parse()
-        .ok()
-        .or_else(|| Some(units::bytes::<u64>(rate).ok()? as f64));
-    Ok((key.parse()?, QuotaRate::new(rate.ok_or(EXPECTED)?)?))
+    let kind = key.parse()?;
+    Ok((kind, parse_rate(kind, rate)?))
 }

@@ -4,6 +4,7 @@ use crate::support::failure::{Code, OrCode as _, failure, require};
 use crate::support::global_options::GlobalOptions;
 use crate::support::input;
 use crate::support::output::{note, table};
+use crate::support::plans::Request;
 use crate::support::requests::change_all;
 use crate::support::timeouts::bounded;
 use anyhow::Context;
@@ -11,6 +12,8 @@ use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, Subcommand};
 use raftline_client::descriptions::UserInfo;
 use raftline_client::{Admin, Secret};
+use raftline_proto::management::UserPassword;
+use raftline_proto::management::change::Kind;
 use raftline_security::files::read_secret;
 use raftline_security::random_bytes;
 use serde_json::json;
@@ -142,7 +145,7 @@ async fn execute(
             .with_context(|| format!("user `{name}` does not exist: see `raftline user list`"))
             .or_code(Code::NotFound)
     };
-    let (args, done) = match command {
+    let (args, kind, done) = match command {
         UserCommand::Import { directory } => return import(common, &admin, &directory).await,
         UserCommand::List => {
             return common.print(&rows(&users), &json!(users));
@@ -151,22 +154,28 @@ async fn execute(
             return common.print(&rows([find(&name)?]), &json!(find(&name)?));
         }
         UserCommand::Delete { name } => {
-            admin.delete_user(&find(&name)?.name).await?;
+            Request::new(
+                format!("delete user `{name}`"),
+                [Kind::DeleteUser(name.clone())],
+            )
+            .apply(&admin)
+            .await?;
             return common.print(&format!("Deleted user {name}\n"), &json!({ "name": name }));
         }
         UserCommand::SetPassword(args) => {
-            find(&args.name).map(|_| (args, "Set the password of"))?
+            (args, Kind::SetPassword as fn(_) -> _, "Set the password of")
         }
-        UserCommand::Create(args) => {
-            require!(
-                find(&args.name).is_err(),
-                Code::AlreadyExists,
-                "user `{}` already exists: change its password with `raftline user set-password`",
-                args.name
-            );
-            (args, "Created")
-        }
+        UserCommand::Create(args) => (args, Kind::CreateUser as fn(_) -> _, "Created"),
     };
+
+    // The broker checks the name. The password is hashed here, so that it is never sent.
+    let user = UserPassword {
+        name: args.name.clone(),
+        password: String::new(),
+    };
+    Request::new(format!("check user `{}`", args.name), [kind(user)])
+        .plan(&admin)
+        .await?;
 
     let generated = Secret::new(format!("{:032x}", u128::from_le_bytes(random_bytes())));
     admin

@@ -1,23 +1,26 @@
-//! `raftline group`: lists, describes and deletes consumer groups. `offsets` has the subcommands that change their
-//! offsets.
+//! `raftline group`: lists, describes and deletes consumer groups. `offsets` exports and imports their offsets.
 
 mod offset_file;
 pub(crate) mod offsets;
 
-use crate::support::failure::{Code, fail};
+use crate::groups::reset::{GroupKind, ResetArgs};
 use crate::support::global_options::GlobalOptions;
+use crate::support::plans::{DryRun, Request};
 use crate::support::requests::REQUESTS_AT_ONCE;
+use raftline_client::AdminError;
+use raftline_client::descriptions::GroupMembers;
+use raftline_proto::management::change::Kind;
+use raftline_proto::management::{DeleteGroup, DescribeLagReply, PartitionLag};
 
 use crate::support::output::{self, table};
 use crate::support::snapshot::ensure_formed;
 use crate::support::timeouts;
 use clap::{Args, Subcommand};
 use raftline_client::descriptions::{ConsumerGroupInfo, ConsumerGroupMember};
-use raftline_proto::ids::{Offset, PartitionIndex};
 use tokio::task::JoinSet;
 use tokio::time::timeout_at;
 
-use raftline_client::{Admin, ErrorCode, GroupDescription, GroupPartition, TopicPartition};
+use raftline_client::Admin;
 use serde_json::{Value, json};
 
 /// The subcommands of `raftline group`.
@@ -32,7 +35,7 @@ pub enum GroupCommand {
         group: String,
     },
     /// Reset the offsets of a group that has no members.
-    Reset(offsets::ResetArgs),
+    Reset(ResetArgs),
     /// Print a group's offsets as lines of TOPIC,PARTITION,OFFSET, as kafka-consumer-groups does.
     Export {
         /// The consumer group id.
@@ -74,6 +77,8 @@ pub struct DeleteArgs {
     /// Delete only the offsets for this topic, and keep the group.
     #[arg(long, value_name = "TOPIC")]
     topic: Option<String>,
+    #[command(flatten)]
+    preview: DryRun,
 }
 
 /// Runs a group subcommand.
@@ -81,40 +86,38 @@ pub struct DeleteArgs {
 /// # Errors
 /// A request fails.
 pub async fn run(common: &GlobalOptions, command: GroupCommand) -> anyhow::Result<()> {
-    let admin = common.client().await?.admin();
+    let admin = timeouts::bounded(common, common.client()).await?.admin();
     match command {
         GroupCommand::List(args) => list(common, &admin, args).await,
         GroupCommand::Describe { group } => describe(common, &admin, &group).await,
-        GroupCommand::Reset(args) => offsets::reset(common, &admin, args).await,
+        GroupCommand::Reset(args) => args.run(common, &admin, GroupKind::Consumer).await,
         GroupCommand::Export { group } => offsets::export(common, &admin, &group).await,
         GroupCommand::Import(args) => Box::pin(offsets::import(common, &admin, args)).await,
         GroupCommand::Delete(args) => delete(common, &admin, args).await,
     }
 }
 
-/// Describes the offsets that `group delete` would delete. Returns `None` if there are none.
-pub(crate) async fn loss(
-    common: &GlobalOptions,
-    args: &DeleteArgs,
-) -> anyhow::Result<Option<String>> {
-    let DeleteArgs { group, topic } = args;
-    let admin = timeouts::bounded(common, common.client()).await?.admin();
+/// A group's members, and the broker's report of its lag.
+struct Description {
+    group: GroupMembers,
+    lag: DescribeLagReply,
+}
 
-    let offsets = match admin.committed_offsets(group, &[]).await {
-        Ok(mut offsets) => {
-            offsets.retain(|offset| topic.as_ref().is_none_or(|topic| offset.topic == *topic));
-            if offsets.is_empty() {
-                return Ok(None);
-            }
-            output::counted(offsets.len(), "partition")
-        }
-        Err(error) if error.code() == Some(ErrorCode::GroupNotFound) => return Ok(None),
-        Err(_) => "an unknown number of partitions".to_owned(),
-    };
+async fn fetch(admin: &Admin, name: &str, with_verdict: bool) -> Result<Description, AdminError> {
+    Ok(Description {
+        group: admin.group_members(name).await?,
+        lag: Box::pin(admin.describe_lag(name, with_verdict)).await?,
+    })
+}
 
-    Ok(Some(format!(
-        "Group {group} will lose its committed offsets in {offsets}. `raftline group export` saves them."
-    )))
+/// Returns the total lag, unless a partition was not measured. A script would take a lower bound for the whole lag.
+fn total_lag(report: &DescribeLagReply) -> Option<u64> {
+    report.lag.filter(|_| {
+        report
+            .partitions
+            .iter()
+            .all(|partition| partition.end_offset.is_some())
+    })
 }
 
 async fn list(common: &GlobalOptions, admin: &Admin, args: ListArgs) -> anyhow::Result<()> {
@@ -123,7 +126,7 @@ async fn list(common: &GlobalOptions, admin: &Admin, args: ListArgs) -> anyhow::
         ensure_formed(&admin.cluster(Vec::new()).await?)?;
     }
 
-    let mut described = vec![None; groups.len()];
+    let mut described: Vec<Option<Description>> = groups.iter().map(|_| None).collect();
     if !args.no_lag {
         // List the names even if there are too many groups to describe in time, or a coordinator is down.
         let until = common.deadline() - common.time_left() / 4;
@@ -135,15 +138,25 @@ async fn list(common: &GlobalOptions, admin: &Admin, args: ListArgs) -> anyhow::
     for (group, described) in groups.iter().zip(&described) {
         let members = described
             .as_ref()
-            .map(|described| described.members.len() as u64);
+            .map(|described| described.group.members.len() as u64);
 
-        let lag = described.as_ref().and_then(total_lag);
+        let lag = described
+            .as_ref()
+            .and_then(|described| total_lag(&described.lag));
         let mut document = group_json(group);
         (document["members"], document["lag"]) = (json!(members), json!(lag));
         documents.push(document);
 
-        let [members, lag] =
+        let is_partial = lag.is_some()
+            && described
+                .as_ref()
+                .is_some_and(|it| it.lag.lag_gap.is_some());
+        let [members, mut lag] =
             [members, lag].map(|count| count.map_or("-".into(), |count| count.to_string()));
+        if is_partial {
+            lag.insert(0, '≥');
+        }
+
         rows.push(vec![
             group.group.clone(),
             group.state.clone(),
@@ -167,7 +180,7 @@ async fn list(common: &GlobalOptions, admin: &Admin, args: ListArgs) -> anyhow::
 async fn describe_each(
     admin: &Admin,
     groups: &[ConsumerGroupInfo],
-    described: &mut [Option<GroupDescription>],
+    described: &mut [Option<Description>],
 ) {
     let mut waiting = groups.iter().enumerate();
     let mut asked = JoinSet::new();
@@ -175,7 +188,7 @@ async fn describe_each(
         for (place, group) in waiting.by_ref().take(REQUESTS_AT_ONCE - asked.len()) {
             let admin = admin.clone();
             let name = group.group.clone();
-            asked.spawn(async move { (place, admin.describe_group(&name).await) });
+            asked.spawn(async move { (place, fetch(&admin, &name, false).await) });
         }
         let Some(Ok((place, answer))) = asked.join_next().await else {
             return;
@@ -185,63 +198,56 @@ async fn describe_each(
 }
 
 async fn describe(common: &GlobalOptions, admin: &Admin, group: &str) -> anyhow::Result<()> {
-    let described = admin.describe_group(group).await?;
+    let described = fetch(admin, group, true).await?;
     common.print(&describe_text(&described), &describe_json(&described))
 }
 
 async fn delete(common: &GlobalOptions, admin: &Admin, args: DeleteArgs) -> anyhow::Result<()> {
-    let DeleteArgs { group, topic } = args;
-    let Some(topic) = topic else {
-        admin.delete_group(&group).await?;
-        let document = json!({ "group": group, "deleted": true });
-        return common.print(&format!("Deleted group {group}\n"), &document);
+    let DeleteArgs {
+        group,
+        topic,
+        preview,
+    } = args;
+    let deletion = DeleteGroup {
+        group: group.clone(),
+        is_share: false,
+        topic: topic.clone(),
+    };
+    let request = Request::new(
+        format!("delete group `{group}`"),
+        [Kind::DeleteGroup(deletion)],
+    );
+
+    let Some(plans) = request.run(common, admin, preview).await? else {
+        return Ok(());
     };
 
-    admin.group_members(&group).await?;
-    let committed = admin.committed_offsets(&group, &[]).await?;
-    let of_topic: Vec<TopicPartition> = committed
-        .into_iter()
-        .filter(|offset| offset.topic == topic)
-        .map(|offset| TopicPartition::new(offset.topic, PartitionIndex(offset.partition)))
-        .collect();
-    if of_topic.is_empty() {
-        fail!(
-            Code::NotFound,
-            "group `{group}` has no offsets in topic `{topic}`: see `raftline group describe {group}`"
+    let Some(topic) = topic else {
+        return common.print(
+            &format!("Deleted group {group}\n"),
+            &json!({ "group": group, "deleted": true }),
         );
-    }
+    };
 
-    admin.delete_offsets(&group, &of_topic).await?;
-    let count = of_topic.len();
+    let count: u32 = plans.iter().map(|plan| plan.partitions).sum();
     common.print(
         &format!("Deleted the offsets of group {group} for topic {topic} (partitions: {count})\n"),
         &json!({ "group": group, "topic": topic, "deleted": true, "partitions": count }),
     )
 }
 
-/// Returns the lag summed over all partitions. It is unknown if a partition's end is, or if the group has no offsets.
-fn total_lag(described: &GroupDescription) -> Option<u64> {
-    if described.partitions.iter().any(|it| it.end.is_none()) {
-        return None;
-    }
-
-    described
-        .partitions
-        .iter()
-        .filter_map(GroupPartition::lag)
-        .reduce(u64::saturating_add)
-}
-
-fn describe_text(described: &GroupDescription) -> String {
-    let GroupDescription {
+fn describe_text(described: &Description) -> String {
+    let GroupMembers {
         group,
         assignor,
         members,
-        partitions,
         ..
-    } = described;
+    } = &described.group;
+    let group = group.clone().unwrap_or_default();
+    let report = &described.lag;
+    let partitions = &report.partitions;
 
-    let lag = total_lag(described).map_or_else(|| "unknown".to_owned(), output::count);
+    let lag = total_lag(report).map_or_else(|| "unknown".to_owned(), output::count);
     let assignor = if assignor.is_empty() {
         String::new()
     } else {
@@ -257,14 +263,30 @@ fn describe_text(described: &GroupDescription) -> String {
         group.coordinator_node
     )) + "\n";
 
+    if let Some(verdict) = &report.verdict {
+        text += &(output::printable(&format!("{} {}", verdict.title, verdict.detail)) + "\n");
+    }
+
+    if let Some(millis) = report.lag_ms {
+        let bound = if report.is_lag_ms_partial {
+            "at least "
+        } else {
+            ""
+        };
+        text += &format!(
+            "The oldest unread record is {bound}{} old.\n",
+            output::duration(millis / 1000)
+        );
+    }
+
     if partitions.is_empty() {
         text.push_str("\nThe group has no committed offsets.\n");
     } else {
-        let offset = |offset: Option<Offset>, none: &str| {
+        let offset = |offset: Option<u64>, none: &str| {
             offset.map_or_else(|| none.to_owned(), |offset| offset.to_string())
         };
-        let row = |found: &GroupPartition| {
-            let lag = match (found.lag(), found.committed) {
+        let row = |found: &PartitionLag| {
+            let lag = match (found.lag, found.committed_offset) {
                 (Some(lag), _) => lag.to_string(),
                 (None, Some(_)) => "?".to_owned(),
                 (None, None) => "-".to_owned(),
@@ -276,10 +298,10 @@ fn describe_text(described: &GroupDescription) -> String {
                 .map(host);
 
             vec![
-                found.partition.topic.to_string(),
-                found.partition.partition.to_string(),
-                offset(found.committed, "-"),
-                offset(found.end, "?"),
+                found.topic.clone(),
+                found.partition.to_string(),
+                offset(found.committed_offset, "-"),
+                offset(found.end_offset, "?"),
                 lag,
                 member.unwrap_or("-").to_owned(),
                 host.unwrap_or_default(),
@@ -340,28 +362,30 @@ fn group_json(group: &ConsumerGroupInfo) -> Value {
     })
 }
 
-fn describe_json(described: &GroupDescription) -> Value {
-    let mut document = group_json(&described.group);
-    document["assignor"] = json!(described.assignor);
-    document["group_epoch"] = json!(described.group_epoch);
-    document["lag"] = json!(total_lag(described));
-    document["members"] = described.members.iter().map(member_json).collect();
-    document["partitions"] = described
-        .partitions
-        .iter()
-        .map(|found| {
-            json!({
-                "topic": &*found.partition.topic,
-                "partition": found.partition.partition.0,
-                "committed_offset": found.committed.map(Offset::get),
-                "metadata": found.metadata,
-                "start_offset": found.start.map(Offset::get),
-                "log_end_offset": found.end.map(Offset::get),
-                "lag": found.lag(),
-                "member_id": found.member_id,
-            })
+fn describe_json(Description { group, lag: report }: &Description) -> Value {
+    let mut document = group_json(&group.group.clone().unwrap_or_default());
+    document["assignor"] = json!(group.assignor);
+    document["group_epoch"] = json!(group.group_epoch);
+    document["lag"] = json!(total_lag(report));
+    document["lag_ms"] = json!(report.lag_ms);
+    document["uncommitted_records"] = json!(report.uncommitted_records);
+    document["deleted_unread_records"] = json!(report.deleted_records);
+    document["verdict"] = json!(report.verdict.as_ref().map(|verdict| &verdict.title));
+    document["members"] = group.members.iter().map(member_json).collect();
+
+    let partition_json = |found: &PartitionLag| {
+        json!({
+            "topic": found.topic,
+            "partition": found.partition,
+            "committed_offset": found.committed_offset,
+            "metadata": found.metadata,
+            "start_offset": found.start_offset,
+            "log_end_offset": found.end_offset,
+            "lag": found.lag,
+            "member_id": found.member_id,
         })
-        .collect();
+    };
+    document["partitions"] = report.partitions.iter().map(partition_json).collect();
 
     document
 }

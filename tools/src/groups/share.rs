@@ -3,19 +3,21 @@
 pub(crate) mod configs;
 mod creation;
 
-use crate::groups::group::offsets::{reset_json, reset_text};
+use crate::groups::reset::{GroupKind, ResetArgs};
 use crate::support::failure::{Code, require};
 use crate::support::global_options::GlobalOptions;
 use crate::support::output::{self, table};
-use crate::support::requests::{REQUESTS_AT_ONCE, read_all};
+use crate::support::plans::{DryRun, Request};
+use crate::support::requests::REQUESTS_AT_ONCE;
 use crate::support::snapshot::ensure_formed;
 use crate::support::timeouts::{self, bounded};
-use crate::support::{time, units};
-use clap::{Args, Subcommand};
+use crate::support::units;
+use clap::Subcommand;
 use futures_util::{StreamExt, stream};
 use raftline_client::descriptions::{ShareGroupDescription, ShareGroupPartition};
-use raftline_client::{Admin, ErrorCode, Offset, PartitionIndex, StartAt, Timestamp};
-use raftline_collections::CollectOrdered;
+use raftline_client::{Admin, ErrorCode};
+use raftline_proto::management::DeleteGroup;
+use raftline_proto::management::change::Kind;
 use serde_json::{Value, json};
 use std::time::Duration;
 
@@ -34,7 +36,7 @@ pub enum ShareCommand {
     },
     /// Reset the start offsets of a share group that has no members. This discards its delivery counts, its retry
     /// delays, and the records that still wait to be written to its dead-letter topic.
-    Reset(ShareResetArgs),
+    Reset(ResetArgs),
     /// Delete a share group that has no members, or only its progress in one topic. The group's configs remain.
     Delete {
         /// The share group id.
@@ -42,6 +44,8 @@ pub enum ShareCommand {
         /// Delete only the progress in this topic, and keep the group.
         #[arg(long, value_name = "TOPIC")]
         topic: Option<String>,
+        #[command(flatten)]
+        preview: DryRun,
     },
     /// Show a share group's configs and their meaning. The group need not exist.
     Configs {
@@ -50,53 +54,6 @@ pub enum ShareCommand {
     },
     /// Change a share group's configs. The group need not exist.
     Alter(configs::ShareAlterArgs),
-}
-
-/// The options of `raftline share reset`.
-#[derive(Debug, Args)]
-pub struct ShareResetArgs {
-    /// The share group id.
-    group: String,
-    /// Topic in which to reset the group. May be repeated.
-    #[arg(
-        long,
-        value_name = "TOPIC",
-        value_delimiter = ',',
-        required_unless_present = "all_topics"
-    )]
-    topic: Vec<String>,
-    /// Every topic in which the group has progress.
-    #[arg(long, conflicts_with_all = ["topic", "partition"])]
-    all_topics: bool,
-    /// Only this partition. May be repeated [default: all].
-    #[arg(long, short, value_name = "P")]
-    partition: Vec<u32>,
-    #[command(flatten)]
-    to: StartTarget,
-    /// Show what would change, and change nothing.
-    #[arg(long)]
-    dry_run: bool,
-    /// Create the group if it does not exist.
-    #[arg(long)]
-    new: bool,
-}
-
-#[derive(Debug, Args)]
-#[group(required = true, multiple = false)]
-struct StartTarget {
-    /// Reset to the log start offset.
-    #[arg(long)]
-    to_earliest: bool,
-    /// Reset to the end of the log, which discards the backlog.
-    #[arg(long)]
-    to_latest: bool,
-    /// Reset to this offset.
-    #[arg(long, value_name = "OFFSET")]
-    to_offset: Option<u64>,
-    /// Reset to the first record at or after this time: 2026-11-22T08:30+01:00, -15m, '2 hours ago', or seconds or
-    /// milliseconds since 1970.
-    #[arg(long, value_name = "TIME", value_parser = time::parse_flag, allow_hyphen_values = true)]
-    to_time: Option<i64>,
 }
 
 /// The backlog of one or more partitions.
@@ -119,71 +76,17 @@ pub async fn run(common: &GlobalOptions, command: ShareCommand) -> anyhow::Resul
         ShareCommand::Create(args) => creation::create(common, admin, args).await,
         ShareCommand::List => list(common, admin).await,
         ShareCommand::Describe { group } => bounded(common, describe(common, admin, &group)).await,
-        ShareCommand::Reset(args) => bounded(common, reset(common, admin, args)).await,
-        ShareCommand::Delete { group, topic } => {
-            bounded(common, delete(common, admin, &group, topic)).await
-        }
+        ShareCommand::Reset(args) => args.run(common, admin, GroupKind::Share).await,
+        ShareCommand::Delete {
+            group,
+            topic,
+            preview,
+        } => delete(common, admin, &group, topic, preview).await,
         ShareCommand::Configs { group } => {
             bounded(common, configs::show(common, admin, &group)).await
         }
         ShareCommand::Alter(args) => configs::alter(common, admin, args).await,
     }
-}
-
-/// Describes the progress that a subcommand would delete. Returns `None` if there is none.
-pub(crate) async fn loss(
-    common: &GlobalOptions,
-    command: &ShareCommand,
-) -> anyhow::Result<Option<String>> {
-    let (group, topics, indexes) = if let ShareCommand::Delete { group, topic } = command {
-        (group, topic.as_slice(), &[][..])
-    } else if let ShareCommand::Reset(args) = command
-        && !args.dry_run
-    {
-        (&args.group, &args.topic[..], &args.partition[..])
-    } else {
-        return Ok(None);
-    };
-
-    let admin = bounded(common, common.client()).await?.admin();
-    let mut partitions = match admin.describe_share_group(group).await {
-        Ok(described) => described.partitions,
-        Err(error) if error.code() == Some(ErrorCode::GroupNotFound) => return Ok(None),
-        Err(_) => {
-            return Ok(Some(format!(
-                "Share group {group} will lose its progress. Its backlog is unknown."
-            )));
-        }
-    };
-
-    if !topics.is_empty() {
-        partitions.retain(|found| topics.iter().any(|topic| *found.partition.topic == **topic));
-    }
-    if !indexes.is_empty() {
-        partitions.retain(|found| indexes.contains(&found.partition.partition.0));
-    }
-    if partitions.is_empty() {
-        return Ok(None);
-    }
-
-    let backlog = ShareBacklog::of(&partitions);
-    let records = match backlog.records {
-        Some(records) => output::counted(records, "record"),
-        None => "unknown".to_owned(),
-    };
-
-    let letters = match backlog.pending_dead_letters {
-        0 => String::new(),
-        pending => format!(
-            ", and {} not yet written",
-            output::counted(pending, "dead letter")
-        ),
-    };
-
-    Ok(Some(format!(
-        "Share group {group} will lose its progress in {}{letters}. Its backlog there is {records}.",
-        output::counted(partitions.len(), "partition")
-    )))
 }
 
 async fn list(common: &GlobalOptions, admin: &Admin) -> anyhow::Result<()> {
@@ -325,112 +228,36 @@ async fn describe(common: &GlobalOptions, admin: &Admin, group: &str) -> anyhow:
     common.print(&text, &document)
 }
 
-async fn reset(common: &GlobalOptions, admin: &Admin, args: ShareResetArgs) -> anyhow::Result<()> {
-    let ShareResetArgs {
-        group,
-        topic,
-        all_topics,
-        partition,
-        to,
-        dry_run,
-        new,
-    } = args;
-
-    let (members, progress) = match admin.describe_share_group(&group).await {
-        Err(error) if error.code() == Some(ErrorCode::GroupNotFound) => {
-            // A mistyped name would otherwise create a group.
-            require!(
-                new,
-                Code::of(&error),
-                "{error}. To create the group with these offsets, add --new"
-            );
-            (0, Vec::new())
-        }
-        described => described.map(|found| (found.members.len(), found.partitions))?,
-    };
-
-    if dry_run && members > 0 {
-        output::note(
-            "warning: the group has members. Stop them first, or the reset will be refused",
-        );
-    }
-
-    let mut topics = topic.into_iter().collect_set();
-    topics.extend(
-        progress
-            .iter()
-            .filter(|_| all_topics)
-            .map(|found| found.partition.topic.to_string()),
-    );
-    require!(
-        !topics.is_empty(),
-        Code::InvalidArgument,
-        "share group `{group}` has not read any topic: name one with --topic"
-    );
-
-    let partitions = Vec::from_iter(partition.into_iter().map(PartitionIndex));
-    let plans = topics
-        .iter()
-        .map(|topic| admin.plan_share_reset(&group, topic, &partitions, to.start_at()));
-    let resets = read_all(plans).await?.concat();
-
-    if !dry_run {
-        let offsets = resets
-            .iter()
-            .map(|reset| (reset.partition.clone(), reset.to))
-            .collect_map();
-        admin.reset_share_group(&group, &offsets).await?;
-    }
-
-    let partitions: Vec<Value> = resets.iter().map(reset_json).collect();
-    let document = json!({ "group": group, "reset": !dry_run, "partitions": partitions });
-    common.print(&reset_text(&group, &resets, dry_run), &document)
-}
-
 async fn delete(
     common: &GlobalOptions,
     admin: &Admin,
     group: &str,
     topic: Option<String>,
+    preview: DryRun,
 ) -> anyhow::Result<()> {
-    let Some(topic) = topic else {
-        admin.delete_share_group(group).await?;
-        return common.print(
-            &format!("Deleted share group {group}\n"),
-            &json!({ "group": group, "deleted": true }),
-        );
+    let deletion = DeleteGroup {
+        group: group.to_owned(),
+        is_share: true,
+        topic: topic.clone(),
     };
-
-    require!(
-        admin
-            .describe_share_group(group)
-            .await?
-            .partitions
-            .iter()
-            .any(|found| *found.partition.topic == topic),
-        Code::NotFound,
-        "share group `{group}` has no progress in topic `{topic}`: see `raftline share describe {group}`"
+    let request = Request::new(
+        format!("delete share group `{group}`"),
+        [Kind::DeleteGroup(deletion)],
     );
 
-    admin
-        .delete_share_group_offsets(group, vec![topic.clone()])
-        .await?;
+    if request.run(common, admin, preview).await?.is_none() {
+        return Ok(());
+    }
 
-    let text = format!("Deleted the progress of share group {group} in topic {topic}\n");
-    common.print(
-        &text,
-        &json!({ "group": group, "topic": topic, "deleted": true }),
-    )
-}
-
-impl StartTarget {
-    const fn start_at(&self) -> StartAt {
-        match (self.to_offset, self.to_time) {
-            (Some(offset), _) => StartAt::Offset(Offset(offset)),
-            (None, Some(ms)) => StartAt::Timestamp(Timestamp(ms)),
-            (None, None) if self.to_earliest => StartAt::Start,
-            (None, None) => StartAt::End,
-        }
+    match topic {
+        None => common.print(
+            &format!("Deleted share group {group}\n"),
+            &json!({ "group": group, "deleted": true }),
+        ),
+        Some(topic) => common.print(
+            &format!("Deleted the progress of share group {group} in topic {topic}\n"),
+            &json!({ "group": group, "topic": topic, "deleted": true }),
+        ),
     }
 }
 

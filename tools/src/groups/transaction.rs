@@ -5,10 +5,12 @@ mod hanging;
 use crate::support::failure::{Code, fail};
 use crate::support::global_options::GlobalOptions;
 use crate::support::output::{self, printable, table};
+use crate::support::plans::Request;
 use crate::support::time::format_time;
 use clap::{Args, Subcommand};
 use raftline_client::descriptions::TransactionInfo;
 use raftline_client::{Admin, PartitionIndex};
+use raftline_proto::management::change::Kind;
 use serde_json::json;
 
 /// The subcommands of `raftline transaction`.
@@ -185,7 +187,15 @@ async fn describe(common: &GlobalOptions, admin: &Admin, id: &str) -> anyhow::Re
 async fn abort(common: &GlobalOptions, admin: &Admin, args: AbortArgs) -> anyhow::Result<()> {
     match args {
         AbortArgs { id: Some(id), .. } => {
-            admin.abort_transaction(&id).await?;
+            // The plan keeps a repeated request from aborting the producer's next transaction.
+            let mut request = Request::new(
+                format!("abort the transaction of `{id}`"),
+                [Kind::AbortTransaction(id.clone())],
+            );
+            let plans = request.plan(admin).await?;
+            request.confirm(&plans);
+            request.apply(admin).await?;
+
             let text = format!("Aborted the transaction of {}\n", printable(&id));
             common.print(&text, &json!({ "transactional_id": id, "aborted": true }))
         }

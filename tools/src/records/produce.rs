@@ -17,6 +17,7 @@ use self::csv::{CsvArgs, CsvRecord};
 use crate::support::clock;
 use crate::support::failure::{Code, OrCode as _};
 use crate::support::global_options::GlobalOptions;
+use crate::support::plans;
 
 use crate::support::output::{self, OutputFormat, print, print_json};
 use crate::support::timeouts;
@@ -225,7 +226,20 @@ pub async fn run(common: &GlobalOptions, args: ProduceArgs) -> anyhow::Result<()
     }
     Box::pin(producer.finish(result.and_then(|()| settled.check()))).await?;
 
-    print_summary(common, &args, &settled, began.elapsed().as_secs_f64())
+    let seconds = began.elapsed().as_secs_f64();
+
+    // The records are stored, so a failed check must not fail the command.
+    if let Some(time) = settled.oldest_time
+        && let Some(Ok(warning)) = timeouts::within(
+            common,
+            Box::pin(client.admin().check_timestamp(&args.topic, time)),
+        )
+        .await
+    {
+        plans::warn(&warning);
+    }
+
+    print_summary(common, &args, &settled, seconds)
 }
 
 fn print_summary(
@@ -400,6 +414,15 @@ async fn send_lines(
             .record(&topic, line, &args.input, codec)
             .with_context(not_sent)
             .or_code(Code::InvalidInput)?;
+        if args.shape.json
+            && let Some(time) = record
+                .timestamp
+                .map(|time| time.get())
+                .filter(|time| *time >= 0)
+        {
+            settled.oldest_time = Some(settled.oldest_time.map_or(time, |oldest| oldest.min(time)));
+        }
+
         if !has_warned_of_time && let Some(doubt) = args.shape.timestamp_warning(&record) {
             has_warned_of_time = true;
             output::note(&format!("warning: {}: {doubt}", place()));
@@ -479,6 +502,8 @@ struct DeliveryTotals {
     unknown: u64,
     failure: Option<(u64, DeliveryError)>,
     partitions: BTreeMap<u32, Range>,
+    /// The oldest timestamp of the input.
+    oldest_time: Option<i64>,
 }
 
 #[derive(Debug)]

@@ -18,6 +18,14 @@ pub(crate) enum LastBackup {
 }
 
 impl LastBackup {
+    /// Works like [`Self::remark`], for the topic that has this name now.
+    pub(crate) async fn remark_on(&self, admin: &Admin, name: &str) -> String {
+        match admin.describe_topic(name).await.map(|reply| reply.topic) {
+            Ok(Some(topic)) => self.remark(&topic.id),
+            Ok(None) | Err(_) => Self::Unknown.remark(""),
+        }
+    }
+
     /// Spends at most a quarter of `--timeout`.
     pub(crate) async fn fetch(common: &GlobalOptions, admin: &Admin) -> Self {
         let calls = admin.backup_calls();
@@ -57,12 +65,12 @@ impl LastBackup {
     }
 }
 
-/// Returns [`LastBackup::remark`] for the topic or table that now has this name.
+/// Describes what the last backup has of one topic.
 pub(crate) async fn remark_on(common: &GlobalOptions, admin: &Admin, name: &str) -> String {
-    match admin.describe_topic(name).await.map(|reply| reply.topic) {
-        Ok(Some(topic)) => LastBackup::fetch(common, admin).await.remark(&topic.id),
-        Ok(None) | Err(_) => LastBackup::Unknown.remark(""),
-    }
+    LastBackup::fetch(common, admin)
+        .await
+        .remark_on(admin, name)
+        .await
 }
 
 #[cfg(test)]

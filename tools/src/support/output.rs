@@ -1,6 +1,8 @@
 //! Output helpers: JSON documents, text that is safe for a terminal, tables, and number formats.
 
-pub use raftline_admin::findings::wording::{brokers, bytes, duration, nodes, printable};
+pub use raftline_admin::findings::wording::{
+    brokers, bytes, count, counted, duration, nodes, printable,
+};
 
 use crate::support::escape;
 use comfy_table::{CellAlignment, ContentArrangement, Table, presets};
@@ -178,27 +180,6 @@ pub(crate) fn json_object<K: Into<String>, V: Into<Value>>(
     }
 
     Value::Object(object)
-}
-
-/// Formats a count with thousands separators.
-pub fn count(count: u64) -> String {
-    let digits = count.to_string();
-    let mut text = String::new();
-    for (position, digit) in digits.chars().enumerate() {
-        if position > 0 && (digits.len() - position).is_multiple_of(3) {
-            text.push(',');
-        }
-        text.push(digit);
-    }
-    text
-}
-
-/// Formats a number with its noun, such as `1 topic` or `1,200 topics`.
-pub(crate) fn counted(number: impl TryInto<u64>, noun: &str) -> String {
-    match number.try_into().unwrap_or(u64::MAX) {
-        1 => format!("1 {noun}"),
-        number => format!("{} {noun}s", count(number)),
-    }
 }
 
 /// Formats a node id, or a dash for `None`.

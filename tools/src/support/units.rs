@@ -3,10 +3,9 @@
 
 pub(crate) use raftline_broker::config::units::format_millis;
 
-use crate::support::failure::{Code, failure, require};
+use crate::support::failure::{Code, failure};
 use raftline_broker::config::units;
 use raftline_client::ErrorCode;
-use raftline_shard::topic_configs::{CONFIG_KEYS, ConfigKey};
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -49,52 +48,30 @@ pub(crate) fn whole_seconds(
 /// Parses a number of milliseconds, or a duration with units.
 pub(crate) fn millis(text: &str) -> Result<u64, String> {
     let parsed = text.trim().parse().ok().or_else(|| units::millis(text));
-    parsed.ok_or_else(|| format!("expected a number of milliseconds, or {DURATION}"))
+    parsed.ok_or_else(|| units::EXPECTED_MILLIS.to_owned())
 }
 
 /// Parses a number of bytes, or a size with a unit.
 pub(crate) fn bytes<T: TryFrom<u64>>(text: &str) -> Result<T, String> {
     units::size(text)
         .and_then(|bytes| T::try_from(bytes).ok())
-        .ok_or_else(|| EXPECTED_SIZE.to_owned())
+        .ok_or_else(|| units::EXPECTED_SIZE.to_owned())
 }
 
-/// Converts the values of the topic configs that hold a duration or a size to the plain numbers that brokers expect.
+/// Converts the values of the topic configs that hold a duration or a size to the plain numbers that are stored.
 ///
 /// # Errors
 /// Such a value is neither an integer nor has a valid unit, or a name is misspelt.
 pub(crate) fn topic_configs(
     configs: Vec<(String, String)>,
 ) -> anyhow::Result<BTreeMap<String, String>> {
-    for (name, _) in &configs {
-        check_spelling(name)?;
-    }
-
-    let convert = |(name, value): (String, String)| -> anyhow::Result<(String, String)> {
-        let is_plain = value.trim().parse::<i64>().is_ok() || ConfigKey::find(&name).is_none();
-        let number = match name.rsplit('.').next() {
-            Some("ms") if !is_plain => millis(&value),
-            Some("bytes") if !is_plain => config_bytes(&value),
-            _ => return Ok((name, value)),
-        };
-
-        let hint = if name.starts_with("retention.") {
-            ". For no limit, use -1"
-        } else {
-            ""
-        };
-        let number = number.map_err(|why| {
-            failure!(
-                Code::InvalidArgument,
-                "`{value}` is not a valid value for {name}: {why}{hint}"
-            )
-        })?;
-        Ok((name, number.to_string()))
-    };
-
     let mut converted = BTreeMap::new();
-    for config in configs {
-        let (name, value) = convert(config)?;
+
+    for (name, value) in configs {
+        units::check_spelling(&name)
+            .map_err(|why| failure!(Code::from(ErrorCode::InvalidConfig), "{why}"))?;
+        let value = units::config_value(&name, &value)
+            .map_err(|why| failure!(Code::InvalidArgument, "{why}"))?;
         converted.insert(name, value);
     }
 
@@ -113,38 +90,8 @@ pub(crate) fn config_text(name: &str, value: &str) -> String {
     }
 }
 
-/// Parses a topic config's size, whose unit must end in `B`. A duration that is given by mistake, as in
-/// `retention.bytes=30m`, would otherwise delete records.
-fn config_bytes(text: &str) -> Result<u64, String> {
-    if !text.trim_end().ends_with(['b', 'B']) {
-        return Err(EXPECTED_SIZE.to_owned());
-    }
-
-    bytes(text)
-}
-
-/// Rejects a name that is nearly that of a topic config. Other unknown names pass, because a newer broker may know them.
-fn check_spelling(name: &str) -> anyhow::Result<()> {
-    let prefix = format!("{name}.");
-    let similar: Vec<&str> = CONFIG_KEYS
-        .iter()
-        .map(|key| key.name)
-        .filter(|known| known.starts_with(&prefix) || strsim::osa_distance(known, name) <= 2)
-        .collect();
-
-    require!(
-        similar.is_empty() || similar.contains(&name),
-        Code::from(ErrorCode::InvalidConfig),
-        "unknown topic config `{name}`: did you mean {}?",
-        similar.join(" or ")
-    );
-    Ok(())
-}
-
 const DURATION: &str =
     "a duration such as 500ms, 30s, 15m, 1h30m or 7d (largest unit first, whole days)";
-
-const EXPECTED_SIZE: &str = "expected a number of bytes, or a size such as 64KiB, 1GiB (powers of 1024) or 1GB (powers of 1000)";
 
 #[cfg(test)]
 mod tests {
@@ -167,6 +114,9 @@ mod tests {
 
     #[test]
     fn ambiguous_sizes_are_rejected() {
+        let config_bytes = |text| {
+            units::config_value("retention.bytes", text).map(|it| it.parse::<u64>().unwrap())
+        };
         assert_eq!(
             ["1GB", "1 gib", "1.5KiB"].map(config_bytes),
             [Ok(1_000_000_000), Ok(1 << 30), Ok(1536)]

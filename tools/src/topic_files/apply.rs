@@ -3,6 +3,7 @@
 //! The command keeps no state. An interrupted run is resumed by the next one, which plans only the remaining changes.
 
 use super::cluster_state::{ClusterState, TopicState, should_inherit};
+use super::desired::Desired;
 use super::desired::normal_value;
 use super::files::{self, Format};
 use super::plan::{Action, Change, Plan};
@@ -10,16 +11,16 @@ use crate::support::failure::{Code, fail};
 use crate::support::global_options::GlobalOptions;
 use crate::support::input;
 use crate::support::output::{OutputFormat, counted, note, print, printable};
+use crate::support::plans::{self, Request};
 use crate::support::requests::change_each;
 use crate::topics::schema::incompatibility;
-use crate::topics::topic::deletion_warning;
 use anyhow::Context as _;
 use clap::Args;
 use futures_util::{StreamExt as _, stream};
-use raftline_client::{Admin, BackupCallError, ErrorCode, NewTopic};
-use raftline_proto::backup_api::DescribeBucketRequest;
+use raftline_client::{Admin, ErrorCode, NewTopic};
+use raftline_client::{AdminError, ChangeError};
+use raftline_proto::management::{CHANGES_MAX, Fault};
 use raftline_shard::limits::ACCESS_CHANGES_MAX;
-use raftline_shard::topic_configs::tiers::needs_bucket;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::discriminant;
@@ -55,8 +56,21 @@ pub async fn run(common: &GlobalOptions, args: ApplyArgs) -> anyhow::Result<()> 
         .await
         .context("nothing was changed")?;
 
+    let planned: Vec<_> = changes
+        .iter()
+        .filter_map(|change| change.plan.clone())
+        .collect();
+
     if input::must_ask(common) && !args.dry_run {
-        Box::pin(confirm_losses(common, &admin, &changes)).await?;
+        let losses = plans::losses(common, &admin, &planned).await;
+        if !losses.is_empty() {
+            input::confirm(&losses, "nothing was changed").await?;
+            plans::check_current(&admin, &planned)
+                .await
+                .context("nothing was changed")?;
+        }
+    } else {
+        plans::warn(planned.iter().flat_map(|plan| &plan.losses));
     }
 
     let mut done: usize = 0;
@@ -131,12 +145,9 @@ async fn prepare(common: &GlobalOptions, args: &ApplyArgs) -> anyhow::Result<(Ad
     wait_for_a_broker(&admin, common.timeout()).await?;
     let cluster = ClusterState::fetch(&admin, &desired).await?;
 
-    let Plan {
-        mut changes,
-        mut warnings,
-    } = Plan::new(&desired, &cluster)?;
+    let Plan { mut changes } = Plan::new(&desired, &cluster)?;
+    let mut warnings = Vec::new();
     check_schemas(&admin, &changes).await?;
-    check_bucket(&admin, &changes).await?;
 
     if !args.remove_acls {
         let planned = changes.len();
@@ -149,9 +160,14 @@ async fn prepare(common: &GlobalOptions, args: &ApplyArgs) -> anyhow::Result<(Ad
         }
     }
 
+    add_plans(&admin, &desired, &mut changes).await?;
+    for plan in changes.iter().filter_map(|change| change.plan.as_ref()) {
+        warnings.extend(plan.warnings.iter().cloned());
+    }
+
     let deleting: Vec<String> = changes
         .iter()
-        .filter(|change| change.action.deletes_records())
+        .filter(|change| change.deletes_records())
         .map(|change| format!("\n  {}: {}", change.place, printable(&change.description)))
         .collect();
     if !deleting.is_empty() && !args.allow_record_deletion {
@@ -165,6 +181,11 @@ async fn prepare(common: &GlobalOptions, args: &ApplyArgs) -> anyhow::Result<(Ad
         warnings.push(message);
     }
 
+    for skipped in &desired.skipped {
+        note(&format!("note: {skipped}"));
+    }
+
+    warnings.dedup();
     for warning in warnings {
         note(&format!("warning: {warning}"));
     }
@@ -172,24 +193,76 @@ async fn prepare(common: &GlobalOptions, args: &ApplyArgs) -> anyhow::Result<(Ad
     Ok((admin, changes))
 }
 
-/// Shows the records that the new configs can delete, if any, and fails unless the user agrees.
-async fn confirm_losses(
-    common: &GlobalOptions,
-    admin: &Admin,
-    changes: &[Change],
-) -> anyhow::Result<()> {
-    let mut losses = Vec::new();
-    for change in changes {
-        if let Action::AlterTopic { name, configs, .. } = &change.action {
-            losses.extend(deletion_warning::loss(common, admin, name, configs, &[]).await?);
+/// Has the broker check the changes, and describe their effects.
+async fn add_plans(admin: &Admin, desired: &Desired, changes: &mut [Change]) -> anyhow::Result<()> {
+    let mut planned: Vec<_> = changes
+        .iter_mut()
+        .filter_map(|change| Some((change.action.request()?, change)))
+        .collect();
+
+    for some in planned.chunks_mut(CHANGES_MAX) {
+        let requests = some
+            .iter()
+            .map(|(request, _)| request.clone().into())
+            .collect();
+        let plans = match admin.plan_changes("plan the changes", requests).await {
+            Ok(plans) => plans,
+            Err(error) => {
+                return Err(refusal(
+                    desired,
+                    some[error.change.min(some.len() - 1)].1,
+                    error,
+                ));
+            }
+        };
+
+        for ((_, change), plan) in some.iter_mut().zip(plans) {
+            change.plan = Some(plan);
         }
     }
 
-    if losses.is_empty() {
-        return Ok(());
+    Ok(())
+}
+
+/// Reports a refusal on the line that causes it, with the syntax that avoids it.
+fn refusal(desired: &Desired, change: &Change, error: ChangeError) -> anyhow::Error {
+    if !matches!(error.cause, AdminError::Refused(_))
+        || error.cause.code() == Some(ErrorCode::NotAuthorized)
+    {
+        return error.cause.into();
     }
 
-    input::confirm(&losses.join("\n"), "nothing was changed").await
+    let target = change.action.target();
+    let field = &*error.field;
+
+    let (subject, line) = match change.action {
+        Action::CreateTopic { .. } | Action::AlterTopic { .. } | Action::AddPartitions { .. } => {
+            let topic = &desired.topics[&target];
+            let line = match field {
+                "partitions" => topic.partitions.as_ref().map(|(_, line)| line),
+                "replication" => topic.replicas.as_ref().map(|(_, line)| line),
+                config => topic.configs.get(config).map(|(_, line)| line),
+            };
+            (format!("topic {target}: "), line)
+        }
+        Action::AlterGroup { .. } => {
+            let line = desired.groups[&target]
+                .configs
+                .get(field)
+                .map(|(_, line)| line);
+            (format!("group {target}: "), line)
+        }
+        _ => (String::new(), None),
+    };
+
+    let advice = match error.fault {
+        Fault::PartialWildcard => " (`pattern: prefixed`)".to_owned(),
+        Fault::WildcardEntity => format!(" (`default: [{field}]`)"),
+        _ => String::new(),
+    };
+
+    line.unwrap_or(&change.place)
+        .error(format!("{subject}{}{advice}", error.cause))
 }
 
 /// Asks the registry whether it would accept the schemas. The plan has checked those that the registry cannot.
@@ -216,85 +289,31 @@ async fn check_schemas(admin: &Admin, changes: &[Change]) -> anyhow::Result<()> 
     Ok(())
 }
 
-/// Rejects tiered storage and backups in a cluster that is known to have no bucket.
-async fn check_bucket(admin: &Admin, changes: &[Change]) -> anyhow::Result<()> {
-    let Some(change) = changes
-        .iter()
-        .find(|change| enables_uploads(&change.action))
-    else {
-        return Ok(());
-    };
-
-    let request = DescribeBucketRequest {
-        topic: String::new(),
-    };
-    let described = admin.backup_calls().describe_bucket(&request).await;
-    if let Err(BackupCallError::Disabled(cause)) = described {
-        let topic = change.action.target();
-        return Err(change
-            .place
-            .error(format!("topic {topic} needs a bucket: {cause}")));
-    }
-
-    Ok(())
-}
-
-fn enables_uploads(action: &Action) -> bool {
-    let (Action::CreateTopic {
-        topic: NewTopic { configs, .. },
-        ..
-    }
-    | Action::AlterTopic { configs, .. }) = action
-    else {
-        return false;
-    };
-
-    configs
-        .iter()
-        .any(|(name, value)| needs_bucket(name, value))
-}
-
 async fn execute(admin: &Admin, batch: &[Change]) -> anyhow::Result<()> {
-    let mut created_acls = Vec::new();
-    let mut removed_acls = Vec::new();
-    for change in batch {
-        match &change.action {
-            Action::SetCompatibility(request) => admin.alter_subject(request.clone()).await?,
-            Action::RegisterSchema {
-                subject, schema, ..
-            } => {
-                admin
-                    .register_schema(subject, schema.clone(), false)
-                    .await?;
-            }
-            Action::CreateTopic { topic, inherited } => {
-                create_topic(admin, topic).await?;
-                follow_defaults(admin, &topic.name, inherited).await?;
-            }
-            Action::AlterTopic {
-                name,
-                configs,
-                reset,
-                ..
-            } => {
-                admin
-                    .alter_topic(name, configs.clone(), reset.clone())
-                    .await?
-            }
-            Action::AddPartitions { name, total } => admin.add_partitions(name, *total).await?,
-            Action::AlterGroup { name, configs } => {
-                admin
-                    .alter_group_configs(name, configs.clone(), Vec::new())
-                    .await?
-            }
-            Action::SetQuota(quota) => admin.alter_quotas(std::slice::from_ref(quota)).await?,
-            Action::CreateAcl(acl) => created_acls.push(acl.clone()),
-            Action::RemoveAcl(acl) => removed_acls.push(acl.clone()),
-        }
-    }
+    let planned = batch
+        .iter()
+        .filter_map(|change| change.plan.as_ref()?.change.clone());
+    let request = Request {
+        question: batch[0].description.clone(),
+        changes: planned.collect(),
+    };
 
-    if !created_acls.is_empty() || !removed_acls.is_empty() {
-        admin.alter_acls(&created_acls, &removed_acls).await?;
+    match &batch[0].action {
+        Action::SetCompatibility(request) => admin.alter_subject(request.clone()).await?,
+        Action::RegisterSchema {
+            subject, schema, ..
+        } => {
+            admin
+                .register_schema(subject, schema.clone(), false)
+                .await?;
+        }
+        Action::CreateTopic { topic, inherited } => {
+            create_topic(admin, &request, topic).await?;
+            follow_defaults(admin, &topic.name, inherited).await?;
+        }
+        _ => {
+            request.apply(admin).await?;
+        }
     }
 
     Ok(())
@@ -302,19 +321,19 @@ async fn execute(admin: &Admin, batch: &[Change]) -> anyhow::Result<()> {
 
 /// Creates a topic. It may exist by now, after a retry or an interrupted run. That counts only if it is as requested,
 /// because a client may have created it automatically.
-async fn create_topic(admin: &Admin, topic: &NewTopic) -> anyhow::Result<()> {
-    let Err(error) = admin.create_topic(topic).await else {
+async fn create_topic(admin: &Admin, request: &Request, topic: &NewTopic) -> anyhow::Result<()> {
+    let Err(error) = request.apply(admin).await else {
         return Ok(());
     };
 
-    if error.code() == Some(ErrorCode::TopicExists)
+    if Code::of(error.as_ref()) == ErrorCode::TopicExists.into()
         && let Some(existing) = TopicState::fetch(admin, &topic.name).await?
         && is_as_requested(&existing, topic)
     {
         return Ok(());
     }
 
-    Err(error.into())
+    Err(error)
 }
 
 /// Resets the inherited configs of a new topic that equal the cluster's defaults, so that the topic follows later
@@ -374,7 +393,7 @@ const fn is_acl(change: &Change) -> bool {
 }
 
 fn line(change: &Change) -> String {
-    let suffix = if change.action.deletes_records() {
+    let suffix = if change.deletes_records() {
         " (can delete records)"
     } else {
         ""
@@ -388,6 +407,7 @@ fn document(change: &Change) -> Value {
         "action": change.action.name(),
         "target": change.action.target(),
         "description": change.description,
-        "deletes_records": change.action.deletes_records(),
+        "deletes_records": change.deletes_records(),
+        "plan": change.plan.as_ref().map(plans::document),
     })
 }

@@ -14,16 +14,10 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 /// The cluster's side of a comparison with the files.
 #[derive(Debug, Default)]
 pub(super) struct ClusterState {
-    /// The number of brokers that accept new replicas.
-    pub(super) brokers: u32,
     pub(super) topics: HashMap<String, TopicState>,
     /// Each group's own configs.
     pub(super) groups: HashMap<String, BTreeMap<String, String>>,
     pub(super) acls: BTreeSet<Acl>,
-    /// Whether the brokers run with `--acls off`.
-    pub(super) refuses_acls: bool,
-    /// Whether the brokers read groups from OAuth tokens.
-    pub(super) reads_groups: bool,
     pub(super) quotas: BTreeMap<(QuotaEntity, QuotaKind), QuotaRate>,
     pub(super) subjects: HashMap<String, SubjectState>,
 }
@@ -54,12 +48,7 @@ impl ClusterState {
         let metadata = admin.cluster(Vec::new()).await?;
         ensure_formed(&metadata)?;
 
-        let uncordoned = metadata.brokers.iter().filter(|broker| !broker.cordoned);
-        let mut state = Self {
-            brokers: u32::try_from(uncordoned.count())?,
-            ..Self::default()
-        };
-
+        let mut state = Self::default();
         let topics = read_all(
             desired
                 .topics
@@ -82,8 +71,6 @@ impl ClusterState {
 
         if !desired.principals.is_empty() {
             let listing = admin.acls().await?;
-            state.refuses_acls = listing.disabled;
-            state.reads_groups = listing.reads_groups;
             state.acls.extend(listing.acls);
         }
 

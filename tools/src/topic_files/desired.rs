@@ -11,6 +11,7 @@ pub(super) use topics::{Topic, normal_value};
 
 use super::node::{Node, Place};
 use raftline_proto::access::{Acl, QuotaEntity, QuotaKind, QuotaRate};
+use raftline_shard::controller::internal_topics::is_internal;
 use std::collections::{BTreeMap, HashMap};
 use std::path::Path;
 
@@ -25,6 +26,8 @@ pub(super) struct Desired {
     pub(super) quotas: BTreeMap<(QuotaEntity, QuotaKind), (QuotaRate, Place)>,
     /// The schemas, by subject.
     pub(super) schemas: BTreeMap<String, Schema>,
+    /// A note on each resource that is left out.
+    pub(super) skipped: Vec<String>,
 }
 
 impl Desired {
@@ -89,7 +92,26 @@ impl Desired {
             Some(name) => name,
             None => resource.required("metadata")?.required("name")?,
         };
-        self.add_topic(name, spec)
+        let annotations = resource
+            .get("metadata")
+            .and_then(|metadata| metadata.get("annotations"));
+        let managed = annotations.and_then(|annotations| annotations.get("strimzi.io/managed"));
+
+        // Strimzi's operator used to create a resource for each of Kafka's own topics.
+        let cause = if is_internal(name.text()?) {
+            "it is internal"
+        } else if managed.is_some_and(|value| value.text().is_ok_and(|text| text == "false")) {
+            "it has strimzi.io/managed: \"false\""
+        } else {
+            return self.add_topic(name, spec);
+        };
+
+        self.skipped.push(format!(
+            "{}: topic {} is skipped, because {cause}",
+            name.place,
+            name.text()?
+        ));
+        Ok(())
     }
 }
 

@@ -8,6 +8,7 @@ pub(super) mod yaml_reader;
 
 use super::limits::DEPTH_MAX;
 use crate::support::failure::{Code, failure};
+use raftline_admin::changes::access::check_name;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
@@ -73,7 +74,7 @@ impl Node {
         Ok(text)
     }
 
-    /// Returns a text that must match exactly, such as a user's name.
+    /// Returns a name of the schema registry, which does not check its ends.
     pub(super) fn name(&self) -> anyhow::Result<&str> {
         let name = self.text()?;
         check_name(name).map_err(|cause| self.place.error(cause))?;
@@ -85,7 +86,7 @@ impl Node {
         let text = self.text()?;
         check_not_octal(text).map_err(|cause| self.place.error(cause))?;
 
-        match text.parse::<u32>() {
+        match plain_number(text).parse::<u32>() {
             Ok(count) if count > 0 => Ok(count),
             _ => Err(self.place.error(format!(
                 "expected a whole number above 0, but found `{text}`"
@@ -169,21 +170,19 @@ pub(super) fn insert_new(
     Ok(())
 }
 
-/// Rejects the characters that pasting leaves around a name. The name would look right, but match nothing.
-pub(super) fn check_name(name: &str) -> Result<(), String> {
-    let is_stray = |character: char| {
-        character.is_whitespace()
-            || character.is_control()
-            || "“”„‘’\u{200b}\u{feff}".contains(character)
-    };
+/// Writes out a whole number that has an exponent, as Helm prints large values. Other texts stay as they are.
+pub(super) fn plain_number(text: &str) -> String {
+    // Larger numbers may have lost digits.
+    const EXACT_MAX: f64 = 9_007_199_254_740_992.0;
 
-    if name.starts_with(is_stray) || name.ends_with(is_stray) {
-        return Err(format!(
-            "the name {name:?} starts or ends with a space, an invisible character or a typographic quote: remove it"
-        ));
+    match text.parse::<f64>() {
+        Ok(number)
+            if text.contains(['e', 'E']) && number.fract() == 0.0 && number.abs() <= EXACT_MAX =>
+        {
+            number.to_string()
+        }
+        _ => text.to_owned(),
     }
-
-    Ok(())
 }
 
 /// Rejects a number such as `010`, which is 8 in YAML 1.1 and 10 in YAML 1.2.

@@ -1,7 +1,7 @@
-//! Compares the files with a cluster, and lists the changes in the order in which to make them. Planning does no I/O.
+//! Compares the files with a cluster, and lists the changes in the order in which to make them. The broker then checks each
+//! change, and says what it deletes.
 
 mod access;
-mod controller_check;
 mod groups;
 mod schemas;
 mod topics;
@@ -9,16 +9,17 @@ mod topics;
 use super::cluster_state::ClusterState;
 use super::desired::Desired;
 use super::node::Place;
+use raftline_admin::changes::access::{acl_text, quota_text};
 use raftline_client::NewTopic;
 use raftline_client::descriptions::{Quota, SchemaText, SubjectChange};
 use raftline_proto::access::Acl;
+use raftline_proto::management::{self as pb, change::Kind};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The changes that make a cluster match the files.
 #[derive(Debug, Default)]
 pub(super) struct Plan {
     pub(super) changes: Vec<Change>,
-    pub(super) warnings: Vec<String>,
 }
 
 /// One change, with the line that asks for it.
@@ -27,6 +28,8 @@ pub(super) struct Change {
     pub(super) place: Place,
     pub(super) action: Action,
     pub(super) description: String,
+    /// The broker's plan. A schema has none.
+    pub(super) plan: Option<pb::Plan>,
 }
 
 /// The request that makes a change. None deletes a topic, a partition, a quota or a schema.
@@ -49,7 +52,6 @@ pub(super) enum Action {
         configs: BTreeMap<String, String>,
         /// The configs that return to a default with the same value.
         reset: Vec<String>,
-        deletes_records: bool,
     },
     AddPartitions {
         name: String,
@@ -79,11 +81,11 @@ impl Plan {
         }
 
         for (name, group) in &desired.groups {
-            plan.add_group(name, group, cluster)?;
+            plan.add_group(name, group, cluster);
         }
 
         plan.add_quotas(desired, cluster);
-        plan.add_acls(desired, cluster)?;
+        plan.add_acls(desired, cluster);
         Ok(plan)
     }
 
@@ -92,11 +94,54 @@ impl Plan {
             place: place.clone(),
             action,
             description,
+            plan: None,
         });
     }
 }
 
+impl Change {
+    pub(super) fn deletes_records(&self) -> bool {
+        self.plan.as_ref().is_some_and(|plan| plan.deletes_records)
+    }
+}
+
 impl Action {
+    /// Returns the change that the broker plans. The schema registry has its own check.
+    pub(super) fn request(&self) -> Option<Kind> {
+        let configs =
+            |name: &String, set: &BTreeMap<String, String>, reset: &[String]| pb::ChangeConfigs {
+                name: name.clone(),
+                set: set.clone(),
+                reset: reset.to_vec(),
+            };
+
+        Some(match self {
+            Self::SetCompatibility(_) | Self::RegisterSchema { .. } => return None,
+            Self::CreateTopic { topic, .. } => Kind::CreateTopic(pb::CreateTopic {
+                name: topic.name.clone(),
+                partitions: topic.partitions,
+                replication: topic.replication,
+                configs: topic.configs.clone(),
+                if_not_exists: false,
+            }),
+            Self::AlterTopic {
+                name,
+                configs: set,
+                reset,
+            } => Kind::AlterTopic(configs(name, set, reset)),
+            Self::AddPartitions { name, total } => Kind::AddPartitions(pb::AddPartitions {
+                name: name.clone(),
+                total: *total,
+            }),
+            Self::AlterGroup { name, configs: set } => Kind::AlterGroup(configs(name, set, &[])),
+            Self::SetQuota(quota) => {
+                Kind::SetQuota(quota_text(&quota.entity, quota.kind, quota.rate))
+            }
+            Self::CreateAcl(acl) => Kind::CreateAcl(acl_text(acl)),
+            Self::RemoveAcl(acl) => Kind::DeleteAcl(acl_text(acl)),
+        })
+    }
+
     /// Returns the name that scripts see in the JSON output.
     pub(super) const fn name(&self) -> &'static str {
         match self {
@@ -124,16 +169,6 @@ impl Action {
             Self::SetQuota(quota) => quota.entity.to_string(),
             Self::CreateAcl(acl) | Self::RemoveAcl(acl) => acl.principal.clone(),
         }
-    }
-
-    pub(super) const fn deletes_records(&self) -> bool {
-        matches!(
-            self,
-            Self::AlterTopic {
-                deletes_records: true,
-                ..
-            }
-        )
     }
 }
 

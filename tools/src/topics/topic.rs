@@ -1,8 +1,6 @@
 //! `raftline topic`: creates, lists, describes, alters, deletes and restores topics, and deletes records.
 
-mod cap_warning;
 mod delete_records;
-pub(crate) mod deletion_warning;
 mod lifecycle;
 pub(crate) mod names;
 mod restore;
@@ -15,6 +13,7 @@ use crate::support::failure::{Code, fail};
 use crate::support::global_options::GlobalOptions;
 use crate::support::output::{self, OutputFormat, print, print_json, table};
 use crate::support::partitions::{destination, is_moving, is_under_replicated};
+use crate::support::plans::{DryRun, Request};
 use crate::support::requests::REQUESTS_AT_ONCE;
 use crate::support::snapshot::ensure_formed;
 use crate::support::{timeouts, units};
@@ -23,7 +22,10 @@ use anyhow::bail;
 use clap::{Args, Subcommand};
 use raftline_client::descriptions::{ConfigEntry, TopicInfo};
 use raftline_client::{Admin, StartAt};
+use raftline_collections::CollectOrdered;
 use raftline_proto::ids::PartitionIndex;
+use raftline_proto::management::change::Kind;
+use raftline_proto::management::{AddPartitions, ChangeConfigs, Outcome};
 use raftline_shard::topic_configs::CONFIG_KEYS;
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -79,8 +81,8 @@ pub struct DeleteTopicsArgs {
     /// Needs --yes if there is no terminal.
     #[arg(long, short)]
     regex: bool,
-    /// With --regex: list the matching topics without deleting them.
-    #[arg(long, requires = "regex")]
+    /// List the topics and their contents without deleting them.
+    #[arg(long)]
     dry_run: bool,
     /// Succeed if a topic does not exist, or if nothing matches.
     #[arg(long)]
@@ -106,28 +108,21 @@ pub struct CreateArgs {
     /// Succeed if the topic already exists.
     #[arg(long)]
     if_not_exists: bool,
+    #[command(flatten)]
+    preview: DryRun,
 }
 
 impl TopicCommand {
-    /// Returns true if the command may wait for replicas to be copied.
-    #[must_use]
-    pub const fn moves_replicas(&self) -> bool {
-        matches!(
-            self,
-            Self::Alter(AlterArgs {
-                replication: Some(_),
-                ..
-            })
-        )
-    }
-
     /// Returns true if `--timeout` applies to the command's steps and not to the whole command.
     pub(crate) const fn has_own_timeouts(&self) -> bool {
-        self.moves_replicas()
-            || matches!(
-                self,
-                Self::Create(_) | Self::Delete(_) | Self::DeleteRecords(_) | Self::Restore(_)
-            )
+        matches!(
+            self,
+            Self::Alter(_)
+                | Self::Create(_)
+                | Self::Delete(_)
+                | Self::DeleteRecords(_)
+                | Self::Restore(_)
+        )
     }
 }
 
@@ -151,6 +146,9 @@ pub struct AlterArgs {
     /// With --replication: return without waiting for the change to complete.
     #[arg(long, requires = "replication")]
     no_wait: bool,
+    /// Show the plan, and change nothing.
+    #[arg(long, conflicts_with = "replication")]
+    dry_run: bool,
 }
 
 /// Runs a topic subcommand.
@@ -178,39 +176,13 @@ pub async fn run(common: &GlobalOptions, command: TopicCommand) -> anyhow::Resul
             };
             describe(common, &admin.await?, &name, shown).await
         }
-        TopicCommand::Alter(args) => alter(common, &admin.await?, args).await,
+        TopicCommand::Alter(args) => {
+            alter(common, &timeouts::bounded(common, admin).await?, args).await
+        }
         TopicCommand::Delete(args) => lifecycle::delete(common, args).await,
         TopicCommand::DeleteRecords(args) => delete_records::run(common, args).await,
         TopicCommand::Restore(args) => restore::run(common, args).await,
     }
-}
-
-/// Describes the records that a subcommand would delete, unless the subcommand asks by itself.
-pub(crate) async fn loss(
-    common: &GlobalOptions,
-    command: &TopicCommand,
-) -> anyhow::Result<Option<String>> {
-    if let TopicCommand::Delete(args) = command
-        && !args.regex
-    {
-        let names = match names::single(&args.names) {
-            Some(name) => vec![name.to_owned()],
-            None => names::expand(&args.names)?,
-        };
-
-        let client = timeouts::bounded(common, common.client()).await?;
-        return lifecycle::loss(common, &client, &names).await;
-    }
-
-    if let TopicCommand::Alter(args) = command
-        && (!args.configs.is_empty() || !args.reset.is_empty())
-    {
-        let set = units::topic_configs(args.configs.clone())?;
-        let admin = timeouts::bounded(common, common.client()).await?.admin();
-        return deletion_warning::loss(common, &admin, &args.name, &set, &args.reset).await;
-    }
-
-    Ok(None)
 }
 
 async fn list(common: &GlobalOptions, admin: &Admin) -> anyhow::Result<()> {
@@ -523,6 +495,7 @@ async fn alter(common: &GlobalOptions, admin: &Admin, args: AlterArgs) -> anyhow
         partitions,
         replication,
         no_wait,
+        dry_run,
     } = args;
     if configs.is_empty() && reset.is_empty() && partitions.is_none() && replication.is_none() {
         fail!(
@@ -532,35 +505,60 @@ async fn alter(common: &GlobalOptions, admin: &Admin, args: AlterArgs) -> anyhow
     }
 
     let is_configured = !configs.is_empty() || !reset.is_empty();
+    let mut changes = Vec::new();
+
     if is_configured {
-        let set = units::topic_configs(configs)?;
-        let warnings =
-            deletion_warning::warnings(admin, &name, (&set, &reset), common.timeout() / 3).await;
-        admin.alter_topic(&name, set.clone(), reset).await?;
-        cap_warning::print(admin, &name, &set).await;
-        for warning in &warnings {
-            output::note(warning);
-        }
+        let set = configs.into_iter().collect_map();
+        changes.push(Kind::AlterTopic(ChangeConfigs {
+            name: name.clone(),
+            set,
+            reset,
+        }));
     }
 
     if let Some(total) = partitions {
-        let there = admin
-            .describe_topic(&name)
-            .await?
-            .topic
-            .map_or(0, |topic| topic.partitions.len());
-        if u32::try_from(there) == Ok(total) && !is_configured && replication.is_none() {
-            let text = format!("topic {name} already has {total} partitions: nothing was changed");
-            return done(common, json!({ "topic": name, "altered": false }), &text);
+        changes.push(Kind::AddPartitions(AddPartitions {
+            name: name.clone(),
+            total,
+        }));
+    }
+
+    let has_other_changes = !changes.is_empty();
+    if has_other_changes {
+        if let Some(count) = replication {
+            timeouts::bounded(common, reassign::plan_replication(admin, &name, count)).await?;
         }
 
-        if u32::try_from(there) != Ok(total) {
-            admin.add_partitions(&name, total).await?;
+        let request = Request::new(format!("alter topic `{name}`"), changes);
+        let Some(plans) = request.run(common, admin, DryRun { dry_run }).await? else {
+            return Ok(());
+        };
+
+        if replication.is_none()
+            && plans
+                .iter()
+                .all(|plan| plan.outcome() == Outcome::NothingToDo)
+        {
+            let summaries: Vec<&str> = plans.iter().map(|plan| &*plan.summary).collect();
+            let text = format!("{} Nothing was changed.", summaries.join(" "));
+            return done(
+                common,
+                json!({ "topic": name, "altered": is_configured }),
+                &text,
+            );
         }
     }
 
     if let Some(count) = replication {
-        return reassign::replicate(common, admin, &name, count, no_wait).await;
+        let common = &GlobalOptions {
+            began: tokio::time::Instant::now(),
+            ..common.clone()
+        };
+        let outcome = reassign::replicate(common, admin, &name, count, no_wait).await;
+        if outcome.is_err() && has_other_changes {
+            output::note("note: the topic's other changes were made");
+        }
+        return outcome;
     }
 
     done(

@@ -114,7 +114,8 @@ fn share_create_sets_up_a_queue() {
             .contains("does not exist yet")
     );
     assert!(
-        warnings("share alter workers -c share.auto.offset.reset=earliest").contains("share reset")
+        warnings("share alter workers -c share.auto.offset.reset=earliest")
+            .contains("reset its offsets")
     );
 }
 

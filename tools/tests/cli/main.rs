@@ -33,6 +33,7 @@ mod journal;
 mod link_commands;
 mod operator_mistakes;
 mod pending_changes;
+mod plans;
 mod protocol_mismatch;
 mod queue_commands;
 mod queues;

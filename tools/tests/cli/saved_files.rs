@@ -175,6 +175,7 @@ fn json_lines_are_read_as_other_tools_write_them() {
         "k:v:a=b;k:v:a=b;"
     );
 
+    run(&broker, "topic create n -p 1 -c retention.ms=-1").ok();
     produce(
         "n --json",
         br#"{"value": 1, "partition": "0", "timestamp": 1798556394000.0}"#,

@@ -23,21 +23,7 @@ fn on_terminal_with(
     arguments: &str,
     typed: &str,
 ) -> (Option<i32>, String) {
-    let line = format!(
-        "RAFTLINE_YES={yes} {} --brokers {} {arguments}",
-        env!("CARGO_BIN_EXE_raftline"),
-        broker.address
-    );
-    let mut command = Command::new("script");
-    command
-        .args(["-qec", &line, "/dev/null"])
-        .env("SHELL", "/bin/sh");
-
-    let mut child = command
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .spawn()
-        .expect("script is installed");
+    let mut child = start_on_terminal(broker, yes, arguments);
     let mut keyboard = child.stdin.take().unwrap();
     keyboard.write_all(typed.as_bytes()).unwrap();
 
@@ -46,6 +32,22 @@ fn on_terminal_with(
         output.status.code(),
         String::from_utf8(output.stdout).unwrap(),
     )
+}
+
+fn start_on_terminal(broker: &Broker, yes: &str, arguments: &str) -> std::process::Child {
+    let line = format!(
+        "RAFTLINE_YES={yes} {} --brokers {} {arguments}",
+        env!("CARGO_BIN_EXE_raftline"),
+        broker.address
+    );
+
+    Command::new("script")
+        .args(["-qec", &line, "/dev/null"])
+        .env("SHELL", "/bin/sh")
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .spawn()
+        .expect("script is installed")
 }
 
 /// Returns the screen up to the question, on one line, because the echo of the typed newline may come at any time.
@@ -199,11 +201,11 @@ fn deleting_records_or_matching_topics_asks_on_a_terminal() {
     for (command, text, before, after) in [
         (
             "delete-records t --before end",
-            "These records will be deleted: TOPIC PARTITION",
+            "1 record of t will be deleted permanently",
             1,
             Some(0),
         ),
-        ("delete -r t", "1 topic will be deleted: t: ", 0, None),
+        ("delete -r t", "Topic t will be deleted: 0 records", 0, None),
     ] {
         let (code, screen) = on_terminal(&broker, &format!("topic {command}"), "\n");
         assert!(prompt(&screen).contains(text), "{screen}");
@@ -213,6 +215,39 @@ fn deleting_records_or_matching_topics_asks_on_a_terminal() {
             Some(0)
         );
         assert_eq!(records(), after);
+    }
+}
+
+#[test]
+fn one_outdated_plan_prevents_all_confirmed_changes() {
+    let broker = Broker::start();
+    run(&broker, "topic create a b -p 1");
+    run(&broker, "produce a --template v --count 3");
+
+    let file = broker.data().join("topics.yaml");
+    let topics = "topics: [{name: a, config: {retention.bytes: 1}}, {name: b, config: {retention.bytes: 1}}]";
+    std::fs::write(&file, topics).unwrap();
+    let apply = format!("apply -f {} --allow-record-deletion", file.display());
+    let configs = || broker.json(&["topic", "describe", "a"], b"")["configs"].clone();
+    let before = configs();
+
+    for (days, command) in [(30, "topic delete a b"), (31, &apply)] {
+        let mut child = start_on_terminal(&broker, "", command);
+        let mut screen = Vec::new();
+        while !screen.ends_with(b"[y/N]") {
+            let mut byte = [0];
+            std::io::Read::read_exact(child.stdout.as_mut().unwrap(), &mut byte)
+                .expect("a question");
+            screen.extend(byte);
+        }
+
+        run(&broker, &format!("topic alter b -c retention.ms={days}d"));
+        let mut keyboard = child.stdin.take().unwrap();
+        keyboard.write_all(b"y\n").unwrap();
+
+        let output = child.wait_with_output().unwrap();
+        assert_eq!(output.status.code(), Some(1), "{output:?}");
+        assert_eq!(configs(), before, "{command}");
     }
 }
 
@@ -238,7 +273,11 @@ fn deleting_a_topic_shows_its_records_and_its_backup() {
         (uploaded > Some(0)).then_some(()).ok_or(topic)
     });
 
-    assert_asks(&broker, "topic delete saved", "saved: 3 records");
+    assert_asks(
+        &broker,
+        "topic delete saved",
+        "saved will be deleted: 3 records",
+    );
     assert_asks(&broker, "topic delete saved", "The last backup has it");
     assert_asks(&broker, "topic delete saved", "B in the bucket.");
     assert_asks(&broker, "topic delete other", "B on disk.");

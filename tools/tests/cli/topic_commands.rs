@@ -63,7 +63,7 @@ fn several_topics_are_created_and_deleted_at_once() {
     assert_eq!(
         broker
             .text(&words("topic delete -r t-.* --dry-run"), b"")
-            .lines()
+            .matches("Would delete topic t-")
             .count(),
         3
     );

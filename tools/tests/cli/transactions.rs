@@ -27,7 +27,7 @@ async fn in_time<T>(future: impl Future<Output = T>) -> T {
 }
 
 /// Starts a broker with the topics `t` and `out`.
-async fn start(partitions: u32) -> (Broker, Client) {
+pub(crate) async fn start(partitions: u32) -> (Broker, Client) {
     let broker = Broker::start();
     let client = Client::connect([&broker.address], ClientConfig::default())
         .await
@@ -45,7 +45,7 @@ async fn start(partitions: u32) -> (Broker, Client) {
 }
 
 /// Returns a producer whose transactions do not time out during a test.
-async fn producer(client: &Client, id: &str) -> TransactionalProducer {
+pub(crate) async fn producer(client: &Client, id: &str) -> TransactionalProducer {
     client
         .transactional_producer(
             id,
@@ -62,7 +62,7 @@ fn record(partition: u32, value: &str) -> Record {
 }
 
 /// Writes a record to `t`, and waits for its acknowledgement.
-async fn write(transaction: &Transaction<'_>, partition: u32, value: &str) {
+pub(crate) async fn write(transaction: &Transaction<'_>, partition: u32, value: &str) {
     transaction
         .send(record(partition, value))
         .await

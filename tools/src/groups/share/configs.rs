@@ -3,12 +3,16 @@
 use crate::support::configs::{config_json, configs_text, parse_config};
 use crate::support::failure::{Code, fail, failure, require};
 use crate::support::global_options::GlobalOptions;
+use crate::support::input;
 use crate::support::output::note;
+use crate::support::plans::{DryRun, Request};
 use crate::support::timeouts::{bounded, within};
-use crate::support::{input, units};
 use clap::Args;
 use raftline_client::descriptions::ConfigEntry;
 use raftline_client::{Admin, ErrorCode, NewTopic};
+use raftline_collections::CollectOrdered;
+use raftline_proto::management::ChangeConfigs;
+use raftline_proto::management::change::Kind;
 use raftline_shard::controller::group_configs::DEAD_LETTER_TOPIC;
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -45,7 +49,6 @@ pub(super) async fn alter(
 ) -> anyhow::Result<()> {
     let group = args.group.clone();
     let is_configured = !args.configs.is_empty() || !args.reset.is_empty();
-    let sets_start = args.configs.iter().any(|(name, _)| name == START);
     let is_for_consumers = args
         .configs
         .iter()
@@ -54,19 +57,13 @@ pub(super) async fn alter(
         .any(|name| name.starts_with("consumer."));
     let created = apply(common, admin, args).await?;
 
-    match within(common, admin.describe_share_group(&group)).await {
-        Some(Err(error)) if error.code() == Some(ErrorCode::GroupNotFound) && !is_for_consumers => {
-            note(&format!(
-                "note: share group {group} does not exist yet. The configs apply when its first worker joins"
-            ));
-        }
-        Some(Ok(found)) if sets_start && !found.partitions.is_empty() => {
-            note(&format!(
-                "warning: {START} does not affect the topics that the group already reads. To move it in those, \
-                 use `raftline share reset`"
-            ));
-        }
-        _ => {}
+    if !is_for_consumers
+        && let Some(Err(error)) = within(common, admin.describe_share_group(&group)).await
+        && error.code() == Some(ErrorCode::GroupNotFound)
+    {
+        note(&format!(
+            "note: share group {group} does not exist yet. The configs apply when its first worker joins"
+        ));
     }
 
     common.print(
@@ -97,13 +94,8 @@ pub(super) async fn apply(
         "nothing to change: give --config NAME=VALUE or --reset NAME"
     );
 
-    let mut set = BTreeMap::new();
-    for config in configs {
-        let (name, value) = in_milliseconds(config)?;
-        set.insert(name, value);
-    }
-
-    let altering = async {
+    let set: BTreeMap<String, String> = configs.into_iter().collect_map();
+    let lookup = async {
         let mut topic = set.get(DEAD_LETTER_TOPIC.name).cloned();
         if topic.is_none() && create_dlq && !reset.iter().any(|name| name == DEAD_LETTER_TOPIC.name)
         {
@@ -137,18 +129,25 @@ pub(super) async fn apply(
             );
         }
 
-        admin.alter_group_configs(&group, set, reset).await?;
-
-        let Some(topic) = topic else { return Ok(None) };
-
-        let described = admin.describe_topic(&topic).await;
-        Ok(described
-            .is_err_and(|error| error.code() == Some(ErrorCode::UnknownTopicOrPartition))
-            .then_some(topic))
+        Ok(topic)
     };
 
+    let topic = bounded(common, lookup).await?;
+    let change = Kind::AlterGroup(ChangeConfigs {
+        name: group.clone(),
+        set,
+        reset,
+    });
+    let request = Request::new(format!("alter the configs of group `{group}`"), [change]);
+    request
+        .run(common, admin, DryRun { dry_run: false })
+        .await?;
+
     let mut created = None;
-    if let Some(topic) = bounded(common, altering).await? {
+    if let Some(topic) = topic
+        && let Err(error) = admin.describe_topic(&topic).await
+        && error.code() == Some(ErrorCode::UnknownTopicOrPartition)
+    {
         if create_dlq || wants_topic(&topic).await? {
             let creating = admin
                 .create_topic(&NewTopic::new(&topic).config(ACCEPTS_DEAD_LETTERS, "true"))
@@ -231,20 +230,6 @@ async fn wants_topic(topic: &str) -> anyhow::Result<bool> {
         "The dead-letter topic {topic} does not exist. Create it? [y/N]"
     ));
     input::read_yes_or_no().await
-}
-
-/// Converts a duration with units to the plain number that brokers expect.
-pub(crate) fn in_milliseconds((name, value): (String, String)) -> anyhow::Result<(String, String)> {
-    if name.rsplit('.').next() != Some("ms") || value.trim().parse::<i64>().is_ok() {
-        return Ok((name, value));
-    }
-    let millis = units::millis(&value).map_err(|why| {
-        failure!(
-            Code::InvalidArgument,
-            "`{value}` is not a valid value for {name}: {why}"
-        )
-    })?;
-    Ok((name, millis.to_string()))
 }
 
 pub(super) const START: &str = "share.auto.offset.reset";

@@ -265,6 +265,27 @@ pub async fn replicate(
     count: u32,
     no_wait: bool,
 ) -> anyhow::Result<()> {
+    let moves = plan_replication(admin, topic, count).await?;
+    let moved = perform_moves(admin, moves, no_wait).await?;
+    let said = format!(
+        "each partition of {topic} has {}",
+        crate::support::output::counted(count, "replica")
+    );
+    print_moves(
+        common,
+        json!({ "topic": topic, "replication": count }),
+        &moved,
+        no_wait,
+        &said,
+    )
+}
+
+/// Returns the moves that give each partition of a topic `count` replicas.
+pub(crate) async fn plan_replication(
+    admin: &Admin,
+    topic: &str,
+    count: u32,
+) -> anyhow::Result<Vec<Assignment>> {
     let metadata = admin.overview(Vec::new()).await?;
     ensure_formed(&metadata)?;
     if metadata.topics.iter().all(|known| known.name != topic) {
@@ -294,15 +315,7 @@ pub async fn replicate(
             .filter(|placed| !planned.contains(&placed.partition)),
     );
 
-    let moved = perform_moves(admin, moves, no_wait).await?;
-    let said = format!("each partition of {topic} has {count} replicas");
-    print_moves(
-        common,
-        json!({ "topic": topic, "replication": count }),
-        &moved,
-        no_wait,
-        &said,
-    )
+    Ok(moves)
 }
 
 async fn cancel(

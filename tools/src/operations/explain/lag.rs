@@ -2,13 +2,14 @@
 //! how far its committed offsets advanced.
 
 use super::explanation::Explanation;
-use super::open_transaction::{self, Blocker};
+use super::open_transaction::{self};
 use super::{bucket, of_partition, unhealthy};
 use crate::support::global_options::GlobalOptions;
 use crate::support::output::count;
 use crate::support::snapshot::take_snapshot;
 use raftline_client::{Admin, AdminError, GroupDescription, GroupPartition, Offset};
 use raftline_collections::Order;
+use raftline_proto::management::Blocker;
 use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::time::Duration;
@@ -33,6 +34,8 @@ struct PartitionPace<'a> {
     /// the first sample.
     is_behind: bool,
 }
+
+const NO_MEMBERS: &str = "the group has no members. Start its consumers";
 
 pub(super) async fn explain(
     common: &GlobalOptions,
@@ -103,7 +106,7 @@ pub(super) async fn explain(
             format!("{}: {lag} behind, read by {member}{pace}", it.now.partition)
         });
     let mut evidence: Vec<_> = evidence.collect();
-    let total = records(paces.iter().map(|it| it.lag).sum());
+    let report = Box::pin(admin.describe_lag(name, true)).await?;
     let (mut cause, mut why) = cause(&before, &after, &paces, seconds);
 
     if has_only_markers && cause == "none" {
@@ -113,41 +116,50 @@ pub(super) async fn explain(
                 .to_owned();
     }
 
-    for pace in paces
-        .iter()
-        .filter(|it| it.is_behind)
-        .take(PARTITIONS_SHOWN)
-    {
-        let partition = &pace.now.partition;
-        let Some(Blocker {
-            last_stable_offset,
-            name,
-            remedy,
-        }) = open_transaction::find(admin, partition, pace.first_end).await
-        else {
+    // The samples cover only the partitions with a committed offset.
+    if cause == "none" && report.uncommitted_records > 0 {
+        if after.members.is_empty() {
+            (cause, why) = ("no-members", NO_MEMBERS.to_owned());
+        } else {
+            "the group is keeping up in its other partitions".clone_into(&mut why);
+        }
+    }
+
+    for blocker in &report.blockers {
+        let Blocker {
+            message, next_step, ..
+        } = blocker;
+        let is_blocked = |pace: &PartitionPace<'_>| {
+            let partition = &pace.now.partition;
+            pace.is_behind
+                && *partition.topic == blocker.topic
+                && partition.partition.0 == blocker.partition
+        };
+
+        let Some(pace) = paces.iter().find(|pace| is_blocked(pace)) else {
             continue;
         };
 
-        let held = format!(
-            "{name} holds back read_committed consumers of {partition} at offset {last_stable_offset}"
-        );
-        let committed = position(pace.now);
-        let is_waiting = committed <= last_stable_offset
-            && last_stable_offset.since(committed) <= MARKERS_SKIPPED_MAX;
-
-        if is_waiting
+        if blocker.is_waiting
             && pace.now.member_id.is_some()
             && matches!(cause, "stuck" | "too-slow" | "catching-up")
         {
             cause = "open-transaction";
-            why = format!("{held}. {remedy}");
-        } else if is_waiting && cause == "no-members" {
+            why = format!("{message}. {next_step}");
+        } else if blocker.is_waiting && cause == "no-members" {
             why = format!(
-                "the group has no members, so start its consumers. In addition, {held}. {remedy}"
+                "the group has no members, so start its consumers. In addition, {message}. {next_step}"
             );
         }
 
-        evidence.push(held);
+        evidence.push(message.clone());
+    }
+
+    if report.deleted_records > 0 {
+        evidence.push(format!(
+            "the topics deleted {} before the group read them",
+            records(report.deleted_records)
+        ));
     }
 
     if cause == "stuck"
@@ -165,8 +177,11 @@ pub(super) async fn explain(
 
     let state = if cause == "out-of-range" {
         "has an invalid offset".to_owned()
+    } else if report.uncommitted_records > 0 {
+        let (lag, uncommitted) = (records(report.lag()), records(report.uncommitted_records));
+        format!("is {lag} behind, and has no committed offset in partitions with {uncommitted}")
     } else {
-        format!("is {total} behind")
+        format!("is {} behind", records(report.lag()))
     };
 
     Ok(Explanation {
@@ -292,7 +307,7 @@ fn cause(
                 .to_owned(),
         ),
         _ if after.members.is_empty() => {
-            ("no-members", "the group has no members. Start its consumers".to_owned())
+            ("no-members", NO_MEMBERS.to_owned())
         }
         Some(_) if before.group.state != "Stable" && after.group.state != "Stable" => (
             "rebalancing",

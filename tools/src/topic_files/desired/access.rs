@@ -1,11 +1,13 @@
 //! Reads ACLs and quotas.
 
 use super::Desired;
-use crate::support::units;
-use crate::topic_files::node::{Node, check_name, check_not_octal};
+use crate::topic_files::node::{Node, check_not_octal};
+use raftline_admin::changes::access::{
+    check_principal, parse_entity, parse_principal, parse_rate, parse_resource,
+};
 use raftline_proto::access::{
-    AccessRecord, Acl, CLUSTER_NAME, Hosts, Operation, PatternType, Permission, QuotaEntity,
-    QuotaKind, QuotaRate, ResourceType,
+    AccessRecord, Acl, Hosts, Operation, PatternType, Permission, QuotaEntity, QuotaKind,
+    QuotaRate, ResourceType,
 };
 use raftline_shard::controller::access;
 use raftline_shard::limits::ACCESS_RECORDS_MAX;
@@ -23,7 +25,9 @@ impl Desired {
             "hosts",
         ])?;
         let place = &entry.place;
-        let principal = principal(entry.required("principal")?)?;
+        let principal = entry.required("principal")?;
+        let principal =
+            parse_principal(principal.text()?).map_err(|cause| principal.place.error(cause))?;
 
         let pattern = entry
             .get("pattern")
@@ -43,6 +47,11 @@ impl Desired {
                 "an empty list would match nothing. For a principal without ACLs, write `operations: []` and \
                  `resources: []`",
             ));
+        }
+
+        // The broker checks the principal of each new ACL, and this entry has none.
+        if operations.is_empty() {
+            check_principal(&principal, true).map_err(|cause| place.error(cause))?;
         }
 
         let count = operations
@@ -66,7 +75,7 @@ impl Desired {
                 for host in &hosts {
                     let acl = Acl::from_parts(
                         codes.map(i32::from),
-                        [name, principal.as_str(), host.as_str()],
+                        [&name, principal.as_str(), host.as_str()],
                     )
                     .map_err(|cause| place.error(cause))?;
                     self.acls.insert(acl, place.clone());
@@ -133,27 +142,8 @@ fn parse<T: FromStr<Err = String>>(node: &Node) -> anyhow::Result<T> {
     T::from_str(text).map_err(|cause| node.place.error(format!("`{text}` is not valid: {cause}")))
 }
 
-/// Reads `TYPE:NAME`, or a user's name.
-fn principal(node: &Node) -> anyhow::Result<String> {
-    let text = node.name()?;
-    let (principal_type, name) = text.split_once(':').unwrap_or(("User", text));
-    check_name(name).map_err(|cause| node.place.error(cause))?;
-
-    Ok(format!("{principal_type}:{name}"))
-}
-
-fn resource(node: &Node) -> anyhow::Result<(ResourceType, &str)> {
-    let text = node.name()?;
-    let (resource_type, name) = text.split_once(':').unwrap_or((text, ""));
-    check_name(name).map_err(|cause| node.place.error(cause))?;
-
-    match resource_type.parse::<ResourceType>() {
-        Ok(ResourceType::Cluster) if name.is_empty() => Ok((ResourceType::Cluster, CLUSTER_NAME)),
-        Ok(resource_type) if !name.is_empty() => Ok((resource_type, name)),
-        _ => Err(node.place.error(format!(
-            "`{text}` is not a resource: expected topic:NAME, group:NAME, transactional-id:NAME or cluster"
-        ))),
-    }
+fn resource(node: &Node) -> anyhow::Result<(ResourceType, String)> {
+    parse_resource(node.text()?).map_err(|cause| node.place.error(cause))
 }
 
 fn quota_entity(entry: &Node) -> anyhow::Result<QuotaEntity> {
@@ -163,11 +153,7 @@ fn quota_entity(entry: &Node) -> anyhow::Result<QuotaEntity> {
             continue;
         };
 
-        let mut name = node.name()?;
-        if entity_type == "user" {
-            name = name.strip_prefix("User:").unwrap_or(name);
-        }
-        parts.push((entity_type, Some(name)));
+        parts.push((entity_type, Some(node.text()?)));
     }
 
     if let Some(defaults) = entry.get("default") {
@@ -176,21 +162,10 @@ fn quota_entity(entry: &Node) -> anyhow::Result<QuotaEntity> {
         }
     }
 
-    QuotaEntity::from_parts(parts).map_err(|cause| entry.place.error(cause))
+    parse_entity(parts.into_iter()).map_err(|cause| entry.place.error(cause))
 }
 
 fn quota_rate(kind: QuotaKind, text: &str) -> Result<QuotaRate, String> {
     check_not_octal(text)?;
-
-    let is_byte_rate = matches!(kind, QuotaKind::Produce | QuotaKind::Fetch);
-    let rate = match text.parse::<f64>() {
-        // A byte rate such as `500.000` has a thousands separator rather than a fraction.
-        Ok(rate) if !is_byte_rate || rate >= 1000.0 => rate,
-        _ if is_byte_rate => units::bytes::<u64>(text)
-            .map_err(|cause| format!("`{text}` is not a valid {kind}: {cause}"))?
-            as f64,
-        _ => return Err(format!("`{text}` is not a valid {kind}: expected a number")),
-    };
-
-    QuotaRate::new(rate).map_err(str::to_owned)
+    parse_rate(kind, text)
 }

@@ -2,8 +2,9 @@
 
 use super::Desired;
 use super::topics::config_nodes;
-use crate::groups::share::configs::in_milliseconds;
+use crate::topic_files::node::plain_number;
 use crate::topic_files::node::{Node, Place, check_not_octal};
+use raftline_broker::config::units::config_value;
 use std::collections::BTreeMap;
 
 #[derive(Debug)]
@@ -18,7 +19,7 @@ impl Desired {
 
         let name = entry.required("name")?;
         let place = name.place.clone();
-        let name = name.name()?;
+        let name = name.text()?;
         if let Some(other) = self.groups.get(name) {
             return Err(place.error(format!(
                 "the group {name} is also at {}: keep one",
@@ -31,7 +32,7 @@ impl Desired {
             let text = node.text()?.trim();
             check_not_octal(text).map_err(|cause| node.place.error(cause))?;
 
-            let (config, value) = in_milliseconds((config, text.to_owned()))
+            let value = config_value(&config, &plain_number(text))
                 .map_err(|cause| node.place.error(cause))?;
             configs.insert(config, (value, node.place));
         }

@@ -3,6 +3,7 @@
 use super::Desired;
 use crate::support::units;
 use crate::topic_files::limits::CONFIG_NAME_BYTES_MAX;
+use crate::topic_files::node::plain_number;
 use crate::topic_files::node::{Content, Node, Place, check_not_octal, insert_new};
 use raftline_collections::CollectOrdered;
 use raftline_shard::controller::internal_topics::is_internal;
@@ -61,8 +62,14 @@ impl Desired {
 
         let topic = Topic {
             place,
-            partitions: setting("partitions").map(count).transpose()?,
-            replicas: setting("replicas").map(count).transpose()?,
+            partitions: setting("partitions")
+                .filter(|node| !node.is_null())
+                .map(count)
+                .transpose()?,
+            replicas: setting("replicas")
+                .filter(|node| !node.is_null())
+                .map(count)
+                .transpose()?,
             configs,
             inherited,
         };
@@ -127,7 +134,7 @@ fn config_value(name: &str, node: &Node) -> anyhow::Result<String> {
         let items: anyhow::Result<Vec<&str>> = items.iter().map(Node::text).collect();
         items?.join(",")
     } else {
-        node.text()?.to_owned()
+        plain_number(node.text()?)
     };
     check_not_octal(&text).map_err(|cause| place.error(cause))?;
 

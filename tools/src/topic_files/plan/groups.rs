@@ -1,19 +1,12 @@
 //! Plans the changes to groups' configs.
 
-use super::{Action, Plan, controller_check};
+use super::{Action, Plan};
 use crate::topic_files::cluster_state::ClusterState;
 use crate::topic_files::desired::Group;
-use raftline_collections::CollectOrdered;
-use raftline_shard::types::{ControllerCommand, ControllerError};
 use std::collections::BTreeMap;
 
 impl Plan {
-    pub(super) fn add_group(
-        &mut self,
-        name: &str,
-        group: &Group,
-        cluster: &ClusterState,
-    ) -> anyhow::Result<()> {
+    pub(super) fn add_group(&mut self, name: &str, group: &Group, cluster: &ClusterState) {
         let mut after = cluster.groups.get(name).cloned().unwrap_or_default();
         let mut configs = BTreeMap::new();
         let mut details = Vec::new();
@@ -26,26 +19,8 @@ impl Plan {
         }
 
         if configs.is_empty() {
-            return Ok(());
+            return;
         }
-
-        // The model of the cluster has no groups, so the command also sets the configs that stay.
-        let command = ControllerCommand::AlterGroup {
-            group: name.to_owned(),
-            configs: after
-                .into_iter()
-                .map(|(config, value)| (config, Some(value)))
-                .collect_map(),
-        };
-        controller_check::check(cluster, None, &command).map_err(|error| {
-            let mut place = &group.place;
-            if let ControllerError::InvalidConfig { name, .. } = &error
-                && let Some((_, line)) = group.configs.get(name)
-            {
-                place = line;
-            }
-            place.error(format!("group {name}: {error}"))
-        })?;
 
         let action = Action::AlterGroup {
             name: name.to_owned(),
@@ -53,6 +28,5 @@ impl Plan {
         };
         let description = format!("alter group {name}: {}", details.join(", "));
         self.push(&group.place, action, description);
-        Ok(())
     }
 }

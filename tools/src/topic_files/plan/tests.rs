@@ -30,7 +30,6 @@ fn cluster(configs: &str) -> ClusterState {
     };
 
     ClusterState {
-        brokers: 3,
         topics: [("t".to_owned(), topic)].into(),
         ..ClusterState::default()
     }
@@ -100,98 +99,19 @@ fn only_named_configs_with_another_meaning_change() {
 }
 
 #[test]
-fn changes_that_can_delete_records_are_marked() {
-    let compact = "cleanup.policy=compact";
-    let tiered = "remote.storage.enable=true";
-
-    for (before, after, deletes) in [
-        ("", "retention.ms: 1d", true),
-        ("", "retention.ms: 30d", false),
-        ("", "retention.ms: -1", false),
-        ("retention.ms=-1", "retention.ms: 3650d", true),
-        ("", "retention.bytes: 1TB", true),
-        ("retention.bytes=5", "retention.bytes: 6", false),
-        ("", "cleanup.policy: compact", true),
-        ("", "cleanup.policy: [compact, delete]", true),
-        (compact, "cleanup.policy: delete", true),
-        (compact, "cleanup.policy: delete, retention.ms: -1", false),
-        (
-            "cleanup.policy=compact,delete",
-            "cleanup.policy: compact",
-            false,
-        ),
-        (compact, "retention.ms: 1", false),
-        (compact, "delete.retention.ms: 1", true),
-        (compact, "max.compaction.lag.ms: 1d", true),
-        (compact, "min.cleanable.dirty.ratio: 0.1", true),
-        (compact, "min.compaction.lag.ms: 1d", false),
-        (
-            "cleanup.policy=compact min.compaction.lag.ms=9",
-            "min.compaction.lag.ms: 8",
-            true,
-        ),
-        ("", "delete.retention.ms: 1", false),
-        (tiered, "local.retention.ms: 1h", true),
-        (tiered, "local.retention.bytes: 1GB", true),
-        (
-            tiered,
-            "remote.storage.enable: false, remote.log.delete.on.disable: true",
-            true,
-        ),
-        ("", "segment.bytes: 1MiB", true),
-        (compact, "segment.ms: 1h", true),
-        ("retention.ms=-1", "segment.bytes: 1MiB", false),
-        ("", "segment.bytes: 1GiB, max.message.bytes: 100", false),
-    ] {
-        let yaml = format!("topics: [{{name: t, config: {{{after}}}}}]");
-        let changes = plan(&yaml, &cluster(before)).unwrap().changes;
-        assert_eq!(
-            changes[0].action.deletes_records(),
-            deletes,
-            "{before} -> {after}"
-        );
-    }
-}
-
-#[test]
-fn changes_that_the_controller_would_reject_are_found() {
-    let tiered = cluster("remote.storage.enable=true");
-
-    for (name, setting, cause) in [
-        ("t", "partitions: 1", "cannot be reduced"),
-        ("t", "replicas: 1", "--replication 1"),
-        ("t", "config: {min.insync.replicas: 3}", "majority"),
-        ("t", "config: {cleanup.policy: compact}", "tiered"),
-        ("t", "config: {local.retention.ms: 30d}", "must not exceed"),
-        ("t", "config: {raftline.table: etcd}", "cannot be changed"),
-        ("new", "replicas: 4", "its own broker"),
-        ("new", "partitions: 10001", "10000"),
-        (
-            "new",
-            "config: {min.compaction.lag.ms: 2, max.compaction.lag.ms: 1}",
-            "must not exceed",
-        ),
-    ] {
-        assert_rejected(
-            &format!("topics:\n- name: {name}\n  {setting}"),
-            &tiered,
-            3,
-            cause,
-        );
-    }
-
+fn changes_that_apply_does_not_make_are_rejected() {
+    assert_rejected(
+        "topics:\n- name: t\n  replicas: 1",
+        &cluster(""),
+        3,
+        "--replication 1",
+    );
     assert_rejected(
         "topics: [{name: t}]",
         &cluster("raftline.table=etcd"),
         1,
         "is a table",
     );
-}
-
-#[test]
-fn a_capped_value_gets_a_warning() {
-    let yaml = "topics: [{name: new, config: {max.message.bytes: 50MB}}]";
-    assert_eq!(plan(yaml, &cluster("")).unwrap().warnings.len(), 1);
 }
 
 #[test]
@@ -219,8 +139,6 @@ fn acls_are_added_before_those_of_named_principals_are_removed() {
         .acls
         .extend(read(Format::Yaml, old).unwrap().acls.into_keys());
 
-    cluster.reads_groups = true;
-
     let new = "acls:\n\
         - {principal: ann, operations: [read], resources: [topic:kept, topic:new]}\n\
         - {principal: 'Group:eng', operations: [read], resources: [topic:secret], permission: deny}";
@@ -236,33 +154,16 @@ fn acls_are_added_before_those_of_named_principals_are_removed() {
 }
 
 #[test]
-fn an_ineffective_acl_is_accepted_only_if_it_exists() {
-    for (yaml, cause) in [
-        (
-            "acls: [{principal: ann, operations: [read], resources: ['topic:a*']}]",
-            "prefixed",
-        ),
-        (
-            "acls: [{principal: ann, operations: [read], resources: [topic:a topic:b]}]",
-            "as one name",
-        ),
-        (
-            "acls: [{principal: 'user:ann', operations: [read], resources: [cluster]}]",
-            "no client",
-        ),
-        (
-            "acls: [{principal: 'Group:eng', operations: [read], resources: [cluster]}]",
-            "--oauth-groups-claim",
-        ),
-    ] {
-        let mut cluster = cluster("");
-        assert_rejected(yaml, &cluster, 1, cause);
+fn an_ineffective_acl_that_exists_is_no_change() {
+    let yaml =
+        "acls: [{principal: 'user:ann', operations: [read], resources: ['topic:a*', 'group:a ']}]";
+    let mut cluster = cluster("");
+    cluster
+        .acls
+        .extend(read(Format::Yaml, yaml).unwrap().acls.into_keys());
 
-        cluster
-            .acls
-            .extend(read(Format::Yaml, yaml).unwrap().acls.into_keys());
-        assert!(descriptions(yaml, &cluster).is_empty());
-    }
+    assert_eq!(cluster.acls.len(), 2);
+    assert!(descriptions(yaml, &cluster).is_empty());
 }
 
 #[test]

@@ -1,19 +1,13 @@
-//! Plans the changes to topics, and decides which of them can delete records.
+//! Plans the changes to topics.
 
-use super::{Action, Plan, controller_check};
-use crate::support::configs::untiered_warning;
+use super::{Action, Plan};
 use crate::support::output::counted;
 use crate::support::units::config_text;
 use crate::topic_files::cluster_state::{ClusterState, TopicState, should_inherit};
 use crate::topic_files::desired::{Topic, normal_value};
-use crate::topic_files::node::Place;
 use raftline_client::NewTopic;
-use raftline_collections::CollectOrdered;
-use raftline_proto::ids::TopicId;
 use raftline_shard::topic_configs::machines::machine_of;
 use raftline_shard::topic_configs::tables::is_table;
-use raftline_shard::topic_configs::{Settings, capped};
-use raftline_shard::types::{ControllerCommand, ControllerError};
 use std::collections::BTreeMap;
 
 type Configs = BTreeMap<String, String>;
@@ -26,7 +20,7 @@ impl Plan {
         cluster: &ClusterState,
     ) -> anyhow::Result<()> {
         let Some(existing) = cluster.topics.get(name) else {
-            return self.create_topic(name, topic, cluster);
+            return self.create_topic(name, topic);
         };
         check_plain(name, topic, &existing.values())?;
 
@@ -41,8 +35,8 @@ impl Plan {
         }
 
         let changes_before = self.changes.len();
-        self.alter_configs(name, topic, existing, cluster)?;
-        self.add_partitions(name, topic, existing, cluster)?;
+        self.alter_configs(name, topic, existing)?;
+        self.add_partitions(name, topic, existing);
 
         if let Some(link) = &existing.link
             && let Some(change) = self.changes.get(changes_before)
@@ -56,12 +50,7 @@ impl Plan {
         Ok(())
     }
 
-    fn create_topic(
-        &mut self,
-        name: &str,
-        topic: &Topic,
-        cluster: &ClusterState,
-    ) -> anyhow::Result<()> {
+    fn create_topic(&mut self, name: &str, topic: &Topic) -> anyhow::Result<()> {
         let partitions = topic.partitions.as_ref().map(|(count, _)| *count);
         let replicas = topic.replicas.as_ref().map(|(count, _)| *count);
         let mut configs = Configs::new();
@@ -70,15 +59,6 @@ impl Plan {
         }
 
         check_plain(name, topic, &configs)?;
-        let command = ControllerCommand::CreateTopic {
-            id: TopicId(1),
-            name: name.to_owned(),
-            partitions,
-            replication: replicas,
-            configs: configs.clone(),
-            assignment: Vec::new(),
-        };
-        check(name, topic, cluster, &command)?;
 
         let mut details = Vec::new();
         details.extend(partitions.map(|count| counted(count, "partition")));
@@ -90,12 +70,6 @@ impl Plan {
         let mut description = format!("create topic {name}");
         if !details.is_empty() {
             description = format!("{description}: {}", details.join(", "));
-        }
-
-        let expected_replicas = replicas.unwrap_or(controller_check::default_replicas(cluster));
-        self.warn_of_caps(name, &configs, Configs::new(), expected_replicas);
-        if let Some(warning) = replicas.and_then(capped::replication_warning) {
-            self.warnings.push(format!("{name}: {warning}"));
         }
 
         let created = NewTopic::new(name)
@@ -115,7 +89,6 @@ impl Plan {
         name: &str,
         topic: &Topic,
         existing: &TopicState,
-        cluster: &ClusterState,
     ) -> anyhow::Result<()> {
         let mut configs = Configs::new();
         let mut reset = Vec::new();
@@ -152,26 +125,10 @@ impl Plan {
             return Ok(());
         }
 
-        let command = ControllerCommand::AlterTopic {
-            name: name.to_owned(),
-            configs: configs
-                .iter()
-                .map(|(config, value)| (config.clone(), Some(value.clone())))
-                .chain(reset.iter().map(|config| (config.clone(), None)))
-                .collect_map(),
-        };
-        check(name, topic, cluster, &command)?;
-        self.warn_of_caps(name, &configs, existing.values(), existing.replicas);
-
-        let before = existing.values();
-        let mut after = before.clone();
-        after.extend(configs.clone());
-
         let action = Action::AlterTopic {
             name: name.to_owned(),
             configs,
             reset,
-            deletes_records: can_delete_records(&Settings::of(&before), &Settings::of(&after)),
         };
         self.push(
             &topic.place,
@@ -181,27 +138,13 @@ impl Plan {
         Ok(())
     }
 
-    fn add_partitions(
-        &mut self,
-        name: &str,
-        topic: &Topic,
-        existing: &TopicState,
-        cluster: &ClusterState,
-    ) -> anyhow::Result<()> {
+    fn add_partitions(&mut self, name: &str, topic: &Topic, existing: &TopicState) {
         let Some((total, place)) = &topic.partitions else {
-            return Ok(());
+            return;
         };
         if *total == existing.partitions {
-            return Ok(());
+            return;
         }
-
-        // The controller also rejects a lower number.
-        let command = ControllerCommand::AddPartitions {
-            name: name.to_owned(),
-            total: *total,
-            assignment: Vec::new(),
-        };
-        check(name, topic, cluster, &command)?;
 
         let action = Action::AddPartitions {
             name: name.to_owned(),
@@ -212,46 +155,7 @@ impl Plan {
             existing.partitions
         );
         self.push(place, action, description);
-        Ok(())
     }
-
-    fn warn_of_caps(&mut self, name: &str, configs: &Configs, others: Configs, replicas: u32) {
-        let mut warnings = capped::warnings(configs, replicas as usize);
-        warnings.extend(untiered_warning(configs, others));
-
-        for warning in warnings {
-            self.warnings.push(format!("{name}: {warning}"));
-        }
-    }
-}
-
-/// Returns whether the new settings remove a record that the old ones keep, or remove it sooner.
-fn can_delete_records(before: &Settings, after: &Settings) -> bool {
-    let retains_less = is_lower(before.retention_ms, after.retention_ms)
-        || is_lower(before.retention_bytes, after.retention_bytes)
-        || is_lower(before.local_retention_ms, after.local_retention_ms)
-        || is_lower(before.local_retention_bytes, after.local_retention_bytes);
-
-    let compacts_sooner = !before.cleanup.compacts()
-        || after.compaction_lag_ms_min < before.compaction_lag_ms_min
-        || is_lower(before.compaction_lag_ms_max, after.compaction_lag_ms_max)
-        || after.dirty_ratio_millionths < before.dirty_ratio_millionths
-        || after.delete_retention_ms < before.delete_retention_ms;
-
-    // Old records in the active segment are kept until it rolls.
-    let rolls_sooner =
-        after.segment_bytes < before.segment_bytes || after.segment_ms < before.segment_ms;
-    let removes_records =
-        after.retention_ms.is_some() || after.retention_bytes.is_some() || after.cleanup.compacts();
-
-    let compacts_more = after.cleanup.compacts() && compacts_sooner;
-    let discards_remote = after.discards_remote && !before.discards_remote;
-    retains_less || compacts_more || discards_remote || (rolls_sooner && removes_records)
-}
-
-/// Compares two limits, of which `None` means no limit.
-fn is_lower<T: Ord>(before: Option<T>, after: Option<T>) -> bool {
-    after.is_some_and(|after| before.is_none_or(|before| after < before))
 }
 
 fn check_plain(name: &str, topic: &Topic, configs: &Configs) -> anyhow::Result<()> {
@@ -262,27 +166,4 @@ fn check_plain(name: &str, topic: &Topic, configs: &Configs) -> anyhow::Result<(
     }
 
     Ok(())
-}
-
-/// Validates a command, and reports a rejection on the line that causes it.
-fn check(
-    name: &str,
-    topic: &Topic,
-    cluster: &ClusterState,
-    command: &ControllerCommand,
-) -> anyhow::Result<()> {
-    controller_check::check(cluster, Some(name), command).map_err(|error| {
-        let place = place_of(topic, &error).unwrap_or(&topic.place);
-        place.error(format!("topic {name}: {error}"))
-    })
-}
-
-fn place_of<'a>(topic: &'a Topic, error: &ControllerError) -> Option<&'a Place> {
-    match error {
-        ControllerError::InvalidConfig { name, .. } => Some(&topic.configs.get(name)?.1),
-        ControllerError::InvalidPartitions { .. } => Some(&topic.partitions.as_ref()?.1),
-        ControllerError::InvalidReplication { .. } => Some(&topic.replicas.as_ref()?.1),
-        // The controller's other errors are about the topic as a whole.
-        _ => None,
-    }
 }

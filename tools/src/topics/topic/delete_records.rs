@@ -3,18 +3,15 @@
 use crate::support::failure::{Code, OrCode as _, fail, require};
 use crate::support::global_options::GlobalOptions;
 use crate::support::output::{self, table};
-use crate::support::partitions::offset_ranges;
-use crate::support::requests::{change_all, read_all};
-use crate::support::{input, last_backup, time, timeouts};
+use crate::support::plans::{self, Request};
+use crate::support::{input, time, timeouts};
 use anyhow::Context as _;
 use clap::Args;
-use raftline_client::{Admin, StartAt, TopicPartition};
-use raftline_collections::CollectOrdered;
-use raftline_proto::ids::{Offset, PartitionIndex};
-use raftline_proto::time::Timestamp;
-use raftline_shard::controller::internal_topics::is_internal;
-use raftline_shard::topic_configs::machines::machine_of;
-use raftline_shard::topic_configs::tables::is_table;
+use raftline_client::TopicPartition;
+use raftline_proto::ids::PartitionIndex;
+use raftline_proto::management::change::Kind;
+use raftline_proto::management::selection::Position;
+use raftline_proto::management::{DeleteRecords, OffsetChange, Outcome, Plan, Selection};
 use serde::Deserialize;
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -28,9 +25,9 @@ pub struct DeleteRecordsArgs {
     #[arg(required_unless_present = "offset_json_file", requires = "before")]
     topic: Option<String>,
     /// Delete the records before this position: an offset, a time (such as @2026-11-22T08:30 or '7 days ago'), or `end`
-    /// to delete all records.
+    /// or -1 to delete all records.
     #[arg(long, visible_alias = "offset", value_name = "WHERE", value_parser = parse_position, allow_hyphen_values = true)]
-    before: Option<StartAt>,
+    before: Option<Position>,
     /// Only these partitions. May be repeated [default: all].
     #[arg(
         long,
@@ -48,13 +45,6 @@ pub struct DeleteRecordsArgs {
     dry_run: bool,
 }
 
-/// The change of one partition's log start offset.
-struct Truncation {
-    partition: TopicPartition,
-    from: Offset,
-    up_to: Offset,
-}
-
 /// The input file of Kafka's tool.
 #[derive(Deserialize)]
 struct OffsetJsonFile {
@@ -70,104 +60,55 @@ struct OffsetJsonEntry {
     offset: i64,
 }
 
-/// Checks every partition before it deletes anything. `--timeout` applies to that check, and then to each partition.
+/// Has the broker check every partition before it deletes anything. `--timeout` applies to that plan, and again to the
+/// deletion.
 pub(super) async fn run(common: &GlobalOptions, args: DeleteRecordsArgs) -> anyhow::Result<()> {
-    let from_file = args
-        .offset_json_file
-        .as_deref()
-        .map(read_file)
-        .transpose()?;
+    let selections = match &args.offset_json_file {
+        Some(file) => read_file(file)?,
+        None => vec![Selection {
+            topics: Vec::from_iter(args.topic),
+            partitions: args.partition,
+            position: args.before,
+        }],
+    };
 
     // The time spent waiting for stdin does not count.
     let common = &GlobalOptions {
         began: Instant::now(),
         ..common.clone()
     };
-    let planned = async {
-        let admin = common.client().await?.admin();
-        let wanted = match from_file {
-            Some(wanted) => wanted,
-            None => from_flags(&admin, &args).await?,
-        };
-        Ok((plan(&admin, wanted).await?, admin))
-    };
-    let (plan, admin) = timeouts::bounded(common, planned).await?;
+
+    let admin = timeouts::bounded(common, common.client()).await?.admin();
+    let mut request = Request::new(
+        "delete the records",
+        [Kind::DeleteRecords(DeleteRecords { selections })],
+    );
+    let plans = timeouts::bounded(common, request.plan(&admin)).await?;
+    let plan = plans.first().context("the broker sent no plan")?;
 
     if args.dry_run {
-        return report(common, &plan, &args);
+        return report(common, plan, true);
     }
 
-    if !common.yes && total(&plan) > 0 {
-        let mut summary = format!("These records will be deleted:\n\n{}", plan_table(&plan));
-        if input::has_terminal()
-            && let Some(topic) = &args.topic
-        {
-            summary += &last_backup::remark_on(common, &admin, topic).await;
-        }
-
-        input::confirm_deletion(&summary).await?;
+    if !common.yes && !plan.losses.is_empty() {
+        let losses = plans::losses(common, &admin, &plans).await;
+        input::confirm_deletion(&format!("{}\n{losses}", plan_table(&plan.offsets))).await?;
     }
 
-    let deletions = plan.iter().map(async |step| {
-        if step.up_to == step.from {
-            return Ok(step.from);
-        }
-        admin.delete_records(&step.partition, step.up_to).await
-    });
-    let results = change_all(deletions, Result::is_err).await;
+    request.confirm(&plans);
+    let mut results = request.send(&admin).await?;
 
-    let mut done = Vec::new();
-    let mut failure = None;
-    for (step, result) in plan.into_iter().zip(results) {
-        match result {
-            Ok(up_to) => done.push(Truncation { up_to, ..step }),
-            Err(error) => failure = failure.or(Some((step.partition, error))),
-        }
+    for result in &mut results {
+        result
+            .offsets
+            .retain(|change| matches!(change.outcome(), Outcome::Done | Outcome::NothingToDo));
+        report(common, result, false)?;
     }
 
-    match failure {
-        None => report(common, &done, &args),
-        Some((_, error)) if total(&done) == 0 => Err(error.into()),
-        Some((partition, error)) => {
-            report(common, &done, &args)?;
-            fail!(
-                Code::of(&error),
-                "records were deleted from the partitions listed above, but the command stopped at {partition}. \
-                 Run it again to continue.\nCause: {error}"
-            );
-        }
-    }
+    plans::check(&results)
 }
 
-async fn from_flags(
-    admin: &Admin,
-    args: &DeleteRecordsArgs,
-) -> anyhow::Result<BTreeMap<TopicPartition, StartAt>> {
-    let (topic, before) = args
-        .topic
-        .as_deref()
-        .zip(args.before)
-        .context("give a topic and --before")
-        .or_code(Code::InvalidArgument)?;
-
-    let mut indexes = args.partition.clone();
-    if indexes.is_empty() {
-        let partitions = admin
-            .describe_topic(topic)
-            .await?
-            .topic
-            .into_iter()
-            .flat_map(|topic| topic.partitions);
-        indexes.extend(partitions.map(|partition| partition.partition));
-    }
-
-    Ok(indexes
-        .into_iter()
-        .map(|index| (TopicPartition::new(topic, PartitionIndex(index)), before))
-        .collect_map())
-}
-
-fn read_file(file: &Path) -> anyhow::Result<BTreeMap<TopicPartition, StartAt>> {
+fn read_file(file: &Path) -> anyhow::Result<Vec<Selection>> {
     let name = input::name(file);
     let parsed: OffsetJsonFile = serde_json::from_str(&input::read_text(file)?).with_context(|| {
         format!(r#"{name} is not of the form {{"partitions": [{{"topic": "orders", "partition": 0, "offset": 10}}]}}"#)
@@ -192,8 +133,8 @@ fn read_file(file: &Path) -> anyhow::Result<BTreeMap<TopicPartition, StartAt>> {
     {
         let partition = TopicPartition::new(topic, PartitionIndex(partition));
         let before = match u64::try_from(offset) {
-            Ok(offset) => StartAt::Offset(Offset(offset)),
-            Err(_) if offset == -1 => StartAt::End,
+            Ok(offset) => Position::Offset(offset),
+            Err(_) if offset == -1 => Position::End(true),
             Err(_) => {
                 fail!(
                     Code::InvalidInput,
@@ -208,137 +149,46 @@ fn read_file(file: &Path) -> anyhow::Result<BTreeMap<TopicPartition, StartAt>> {
         );
     }
 
-    Ok(wanted)
+    Ok(wanted
+        .iter()
+        .map(|(partition, position)| plans::selection(partition, *position))
+        .collect())
 }
 
-async fn plan(
-    admin: &Admin,
-    wanted: BTreeMap<TopicPartition, StartAt>,
-) -> anyhow::Result<Vec<Truncation>> {
-    let partitions: Vec<TopicPartition> = wanted.keys().cloned().collect();
-    let topics = partitions
-        .iter()
-        .map(|partition| &*partition.topic)
-        .collect_set();
-    let descriptions = read_all(topics.iter().map(|topic| admin.describe_topic(topic))).await?;
+fn report(common: &GlobalOptions, plan: &Plan, dry_run: bool) -> anyhow::Result<()> {
+    let partitions = plan.offsets.iter().map(|change| {
+        json!({
+            "topic": change.topic,
+            "partition": change.partition,
+            "previous_start_offset": change.from,
+            "start_offset": change.to,
+            "records": records(change),
+        })
+    });
 
-    for (topic, described) in topics.into_iter().zip(descriptions) {
-        let count = described.topic.map_or(0, |topic| topic.partitions.len());
-        if let Some(absent) = partitions
-            .iter()
-            .find(|it| *it.topic == *topic && it.partition.0 as usize >= count)
-        {
-            fail!(
-                Code::UnknownPartition,
-                "topic `{topic}` has no partition {}: it has {count}, numbered from 0",
-                absent.partition
-            );
-        }
+    let verb = if dry_run { "Would delete" } else { "Deleted" };
+    let total: u64 = plan.offsets.iter().map(records).sum();
 
-        // These come first, because their cleanup.policy cannot be changed.
-        require!(
-            !is_internal(topic),
-            Code::InvalidState,
-            "records cannot be deleted, because {topic} is an internal topic, which only brokers change"
-        );
-
-        let configs = described.configs.iter();
-        let configs = configs
-            .map(|config| (config.name.clone(), config.value.clone()))
-            .collect_map();
-        require!(
-            !is_table(&configs),
-            Code::InvalidState,
-            "records cannot be deleted, because {topic} is a table. Delete its keys with `raftline table \
-             delete {topic} KEY`"
-        );
-        require!(
-            machine_of(&configs).is_none(),
-            Code::InvalidState,
-            "records cannot be deleted, because {topic} is the log of a state machine, which deletes them after \
-             each snapshot"
-        );
-
-        require!(
-            described
-                .configs
-                .iter()
-                .all(|config| config.name != "cleanup.policy" || config.value.contains("delete")),
-            Code::InvalidState,
-            "records cannot be deleted, because {topic} has cleanup.policy=compact. Add `delete` to its \
-             cleanup.policy first"
-        );
+    let mut document = json!({ "dry_run": dry_run, "records": total, "partitions": partitions.collect::<Vec<_>>() });
+    if dry_run {
+        document["plan"] = plans::document(plan);
     }
 
-    let ranges = offset_ranges(admin, &partitions).await?;
-    let steps = wanted.into_iter().zip(ranges).map(async |((partition, before), (from, end))| {
-        let up_to = match before {
-            StartAt::Offset(offset) => {
-                require!(
-                    offset <= end,
-                    Code::OffsetOutOfRange,
-                    "nothing was deleted, because {partition} ends at offset {end}: choose that offset or \
-                     a lower one, or select only the other partitions with --partition. If you meant a \
-                     timestamp, write it as @TIME"
-                );
-                offset
-            }
-            StartAt::End => end,
-            // Records that arrive after the end was looked up are kept.
-            _ => admin
-                .offset(&partition.topic, partition.partition, before)
-                .await?
-                .min(end),
-        };
-
-        Ok(Truncation {
-            partition,
-            from,
-            up_to: up_to.max(from),
-        })
-    });
-
-    read_all(steps).await
-}
-
-fn report(
-    common: &GlobalOptions,
-    plan: &[Truncation],
-    args: &DeleteRecordsArgs,
-) -> anyhow::Result<()> {
-    let partitions = plan.iter().map(|step| {
-        json!({
-            "topic": *step.partition.topic,
-            "partition": step.partition.partition.0,
-            "previous_start_offset": step.from.get(),
-            "start_offset": step.up_to.get(),
-            "records": step.records(),
-        })
-    });
-
-    let verb = if args.dry_run {
-        "Would delete"
-    } else {
-        "Deleted"
-    };
-    let records = total(plan);
-    let noun = if records == 1 { "record" } else { "records" };
-
+    let amount = output::counted(total, "record");
     common.print(
-        &format!("{verb} {} {noun}:\n\n{}", output::count(records), plan_table(plan)),
-        &json!({ "dry_run": args.dry_run, "records": records, "partitions": partitions.collect::<Vec<_>>() }),
+        &format!("{verb} {amount}:\n\n{}", plan_table(&plan.offsets)),
+        &document,
     )
 }
 
-fn plan_table(plan: &[Truncation]) -> String {
-    let row = |step: &Truncation| {
-        let TopicPartition { topic, partition } = &step.partition;
+fn plan_table(offsets: &[OffsetChange]) -> String {
+    let row = |change: &OffsetChange| {
         vec![
-            topic.to_string(),
-            partition.to_string(),
-            step.from.to_string(),
-            step.up_to.to_string(),
-            output::count(step.records()),
+            change.topic.clone(),
+            change.partition.to_string(),
+            change.from().to_string(),
+            change.to.to_string(),
+            output::count(records(change)),
         ]
     };
 
@@ -350,26 +200,20 @@ fn plan_table(plan: &[Truncation]) -> String {
             ">NEW START",
             ">RECORDS",
         ],
-        &plan.iter().map(row).collect::<Vec<_>>(),
+        &offsets.iter().map(row).collect::<Vec<_>>(),
     )
 }
 
-fn total(plan: &[Truncation]) -> u64 {
-    plan.iter().map(Truncation::records).sum()
+fn records(change: &OffsetChange) -> u64 {
+    change.to.saturating_sub(change.from())
 }
 
-impl Truncation {
-    fn records(&self) -> u64 {
-        self.up_to.get().saturating_sub(self.from.get())
-    }
-}
-
-fn parse_position(text: &str) -> Result<StartAt, String> {
+fn parse_position(text: &str) -> Result<Position, String> {
     match (text, text.parse()) {
-        ("end" | "-1", _) => Ok(StartAt::End),
-        (_, Ok(offset)) => Ok(StartAt::Offset(Offset(offset))),
+        ("end" | "-1", _) => Ok(Position::End(true)),
+        (_, Ok(offset)) => Ok(Position::Offset(offset)),
         _ => time::parse_flag(text)
-            .map(|ms| StartAt::Timestamp(Timestamp(ms)))
+            .map(Position::TimeMs)
             .map_err(|why| format!("expected an offset, `end` or a time. {why}")),
     }
 }

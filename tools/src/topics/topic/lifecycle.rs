@@ -1,149 +1,172 @@
 //! `raftline topic create` and `raftline topic delete`, for one topic or many.
 
 use super::names::{self, TopicPatterns};
-use super::usage::{TopicUsage, remote_sizes};
-use super::{CreateArgs, DeleteTopicsArgs, cap_warning};
+use super::{CreateArgs, DeleteTopicsArgs};
 use crate::support::failure::{Code, require};
 use crate::support::global_options::GlobalOptions;
-use crate::support::last_backup::LastBackup;
-use crate::support::output::{OutputFormat, bytes, counted, note, print, print_json};
+use crate::support::output::{OutputFormat, note, print, print_json};
+use crate::support::plans::{self, Request};
 use crate::support::requests::change_each;
 use crate::support::snapshot::ensure_formed;
-use crate::support::{input, timeouts, units};
-use crate::tables::table::loss::count_all_keys;
+use crate::support::{input, timeouts};
 use futures_util::{StreamExt as _, stream};
-use raftline_client::{Admin, AdminError, Client, ErrorCode, NewTopic, TableKind};
+use raftline_client::{Admin, AdminError};
+use raftline_collections::CollectOrdered;
+use raftline_proto::management::change::Kind;
+use raftline_proto::management::{CHANGES_MAX, Change, CreateTopic, DeleteTopic, Outcome, Plan};
 use serde_json::{Value, json};
 
 /// The result for one topic, as a line of text and as JSON.
-type TopicOutcome = Result<(String, Value), AdminError>;
+type TopicOutcome = anyhow::Result<(String, Value)>;
 
 pub(super) async fn create(common: &GlobalOptions, args: CreateArgs) -> anyhow::Result<()> {
-    let configs = units::topic_configs(args.configs)?;
-    let create = async |admin: &Admin, name: &str| -> TopicOutcome {
-        let topic = NewTopic::new(name)
-            .partitions(args.partitions.unwrap_or(0))
-            .replication(args.replication.unwrap_or(0))
-            .configs(configs.clone());
-
-        let created = admin.create_topic(&topic).await;
-        if created.is_ok() {
-            cap_warning::print(admin, name, &configs).await;
-            cap_warning::print_for_replication(name, args.replication);
-        }
-
-        match created {
-            Ok(partitions) => Ok((
-                format!("Created topic {name} (partitions: {partitions})\n"),
-                json!({ "topic": name, "partitions": partitions, "created": true }),
-            )),
-            Err(error) if args.if_not_exists && error.code() == Some(ErrorCode::TopicExists) => {
-                Ok((
-                    format!("Topic {name} already exists\n"),
-                    json!({ "topic": name, "created": false }),
-                ))
-            }
-            Err(error) => Err(error),
-        }
+    let names = names_of(&args.names)?;
+    let change = |name: &String| {
+        Kind::CreateTopic(CreateTopic {
+            name: name.clone(),
+            partitions: args.partitions.unwrap_or(0),
+            replication: args.replication.unwrap_or(0),
+            configs: args.configs.iter().cloned().collect_map(),
+            if_not_exists: args.if_not_exists,
+        })
     };
 
-    if let Some(name) = names::single(&args.names) {
-        return change_one(common, name, create).await;
+    let admin = timeouts::bounded(common, common.client()).await?.admin();
+    let changes: Vec<Change> = names.iter().map(|name| change(name).into()).collect();
+
+    if args.preview.dry_run {
+        let request = Request {
+            question: "plan the topics".to_owned(),
+            changes,
+        };
+        return request.run(common, &admin, args.preview).await.map(drop);
     }
 
-    let names = names::expand(&args.names)?;
-    let admin = timeouts::bounded(common, common.client()).await?.admin();
-    change_topics(common, &admin, &names, "created", create).await
+    let create = async |name: &str, change: Change| -> TopicOutcome {
+        let plan = apply(&admin, format!("create topic `{name}`"), change).await?;
+        plans::warn(&plan.warnings);
+
+        if plan.outcome() == Outcome::NothingToDo {
+            return Ok((
+                format!("Topic {name} already exists\n"),
+                json!({ "topic": name, "created": false }),
+            ));
+        }
+
+        let partitions = plan.partitions;
+        Ok((
+            format!("Created topic {name} (partitions: {partitions})\n"),
+            json!({ "topic": name, "partitions": partitions, "created": true }),
+        ))
+    };
+
+    let is_single = names::single(&args.names).is_some();
+    change_topics(common, (&names, &changes), is_single, "created", create).await
 }
 
 pub(super) async fn delete(common: &GlobalOptions, args: DeleteTopicsArgs) -> anyhow::Result<()> {
-    let delete = async |admin: &Admin, name: &str| -> TopicOutcome {
-        let (text, deleted) = if args.dry_run {
-            (format!("Would delete topic {name}\n"), false)
-        } else {
-            match admin.delete_topic(name).await {
-                Ok(()) => (format!("Deleted topic {name}\n"), true),
-                Err(error)
-                    if args.if_exists
-                        && error.code() == Some(ErrorCode::UnknownTopicOrPartition) =>
-                {
-                    (format!("Topic {name} does not exist\n"), false)
-                }
-                Err(error) => return Err(error),
-            }
-        };
+    let mut names = if args.regex {
+        Vec::new()
+    } else {
+        names_of(&args.names)?
+    };
+    let admin = timeouts::bounded(common, common.client()).await?.admin();
+    if args.regex {
+        names = timeouts::bounded(common, matching_topics(&admin, &args)).await?;
+    }
 
+    let deletion = |name: &String, if_exists| {
+        Change::from(Kind::DeleteTopic(DeleteTopic {
+            name: name.clone(),
+            if_exists,
+        }))
+    };
+    let mut changes: Vec<Change> = names
+        .iter()
+        .map(|name| deletion(name, args.if_exists))
+        .collect();
+    let mut common = common.clone();
+    let mut plans = Vec::new();
+
+    if args.dry_run || input::must_ask(&common) || args.regex && !common.yes {
+        // A missing topic fails on its own, and the others are still deleted.
+        for some in names.chunks(CHANGES_MAX) {
+            let changes = some.iter().map(|name| deletion(name, true)).collect();
+            plans.extend(
+                Request {
+                    question: "plan the deletion".to_owned(),
+                    changes,
+                }
+                .plan(&admin)
+                .await?,
+            );
+        }
+
+        for (change, plan) in changes.iter_mut().zip(&plans) {
+            change.state = plan
+                .change
+                .as_ref()
+                .map(|planned| planned.state.clone())
+                .unwrap_or_default();
+        }
+
+        if !args.dry_run {
+            common = plans::ask(&common, &admin, &plans).await?;
+            plans::check_current(&admin, &plans).await?;
+        }
+    }
+
+    let delete = async |name: &str, change: Change| -> TopicOutcome {
+        if args.dry_run {
+            let plan = &plans[names.iter().position(|other| other == name).unwrap_or(0)];
+            if plan.outcome() == Outcome::NothingToDo {
+                // The broker refuses the missing topic, unless --if-exists is given.
+                Request {
+                    question: format!("delete topic `{name}`"),
+                    changes: vec![change],
+                }
+                .plan(&admin)
+                .await?;
+            }
+
+            let text = match plan.losses.first() {
+                Some(loss) => format!("Would delete topic {name}\n  {loss}\n"),
+                None => format!("Topic {name} does not exist\n"),
+            };
+            return Ok((
+                text,
+                json!({ "topic": name, "deleted": false, "plan": plans::document(plan) }),
+            ));
+        }
+
+        let plan = apply(&admin, format!("delete topic `{name}`"), change).await?;
+        let deleted = plan.outcome() == Outcome::Done;
+        let text = if deleted {
+            format!("Deleted topic {name}\n")
+        } else {
+            format!("Topic {name} does not exist\n")
+        };
         Ok((text, json!({ "topic": name, "deleted": deleted })))
     };
 
-    if let Some(name) = names::single(&args.names).filter(|_| !args.regex) {
-        return change_one(common, name, delete).await;
-    }
-
-    let client = timeouts::bounded(common, common.client()).await?;
-    let admin = client.admin();
-    let names = match args.regex {
-        true => timeouts::bounded(common, matching_topics(&admin, &args)).await?,
-        false => names::expand(&args.names)?,
-    };
-
-    if args.regex && !common.yes && !args.dry_run && !names.is_empty() {
-        let summary = Box::pin(loss(common, &client, &names)).await?;
-        input::confirm_deletion(&summary.unwrap_or_else(|| names.join("\n"))).await?;
-    }
-
-    change_topics(common, &admin, &names, "deleted", delete).await
+    let is_single = names::single(&args.names).is_some() && !args.regex;
+    change_topics(&common, (&names, &changes), is_single, "deleted", delete).await
 }
 
-/// Describes the contents of the topics and tables with these names. Returns `None` if none exists.
-pub(super) async fn loss(
-    common: &GlobalOptions,
-    client: &Client,
-    names: &[String],
-) -> anyhow::Result<Option<String>> {
-    let admin = client.admin();
-    let mut metadata = admin.overview(Vec::new()).await?;
-    metadata.topics.retain(|topic| names.contains(&topic.name));
-    if metadata.topics.is_empty() {
-        return Ok(None);
+/// Expands patterns. The broker checks a single plain name.
+fn names_of(arguments: &[String]) -> anyhow::Result<Vec<String>> {
+    match names::single(arguments) {
+        Some(name) => Ok(vec![name.to_owned()]),
+        None => names::expand(arguments),
     }
+}
 
-    let usage = TopicUsage::fetch(common, &admin, &metadata).await;
-    let uploaded = Box::pin(remote_sizes(common, &admin)).await;
-    let uploaded = uploaded.unwrap_or_default();
-    let backup = LastBackup::fetch(common, &admin).await;
-
-    let mut text = format!(
-        "{} will be deleted:",
-        counted(metadata.topics.len(), "topic")
-    );
-    for topic in &metadata.topics {
-        let name = &topic.name;
-        let contents = if TableKind::of(topic).is_some() {
-            match timeouts::within(common, Box::pin(count_all_keys(client, name))).await {
-                Some(Ok(keys)) => format!("a table with {}", counted(keys, "key")),
-                Some(Err(_)) | None => "a table with an unknown number of keys".to_owned(),
-            }
-        } else {
-            match usage.records(topic) {
-                Some(records) => counted(records, "record"),
-                None => "an unknown number of records".to_owned(),
-            }
-        };
-
-        text += &format!("\n  {name}: {contents}");
-        if let Some(size) = usage.bytes(topic) {
-            text += &format!(", {} on disk", bytes(size));
-        }
-        if let Some(&size) = uploaded.get(name)
-            && size > 0
-        {
-            text += &format!(", {} in the bucket", bytes(size));
-        }
-        text += &format!(". {}", backup.remark(&topic.id));
-    }
-
-    Ok(Some(text))
+async fn apply(admin: &Admin, question: String, change: Change) -> anyhow::Result<Plan> {
+    let request = Request {
+        question,
+        changes: vec![change],
+    };
+    Ok(request.apply(admin).await?.pop().unwrap_or_default())
 }
 
 async fn matching_topics(admin: &Admin, args: &DeleteTopicsArgs) -> anyhow::Result<Vec<String>> {
@@ -167,33 +190,36 @@ async fn matching_topics(admin: &Admin, args: &DeleteTopicsArgs) -> anyhow::Resu
     Ok(names)
 }
 
-async fn change_one(
-    common: &GlobalOptions,
-    name: &str,
-    change: impl AsyncFn(&Admin, &str) -> TopicOutcome,
-) -> anyhow::Result<()> {
-    let changed = async { Ok(change(&common.client().await?.admin(), name).await?) };
-    let (text, document) = timeouts::bounded(common, changed).await?;
-    common.print(&text, &document)
-}
-
 /// Changes the topics, each within its own timeout. Continues after the cluster rejects a topic, but stops after
 /// a timeout, which every remaining topic would run into as well. `done` names the JSON field that reports success.
 async fn change_topics(
     common: &GlobalOptions,
-    admin: &Admin,
-    names: &[String],
+    (names, changes): (&[String], &[Change]),
+    is_single: bool,
     done: &str,
-    change: impl AsyncFn(&Admin, &str) -> TopicOutcome,
+    make: impl AsyncFn(&str, Change) -> TopicOutcome,
 ) -> anyhow::Result<()> {
+    if is_single {
+        let (text, document) =
+            timeouts::bounded(common, make(&names[0], changes[0].clone())).await?;
+        return common.print(&text, &document);
+    }
+
     let mut documents = Vec::new();
     let mut failed = 0;
     let is_fatal = |outcome: &TopicOutcome| {
-        outcome
+        let error = outcome
             .as_ref()
-            .is_err_and(|error| !matches!(error, AdminError::Refused(_)))
+            .err()
+            .and_then(|error| error.downcast_ref::<AdminError>());
+        error.is_some_and(|error| !matches!(error, AdminError::Refused(_)))
     };
-    let outcomes = change_each(names.iter().map(|name| change(admin, name)), is_fatal);
+
+    let requests = names
+        .iter()
+        .zip(changes)
+        .map(|(name, change)| make(name, change.clone()));
+    let outcomes = change_each(requests, is_fatal);
     let mut outcomes = stream::iter(names).zip(outcomes);
 
     while let Some((name, outcome)) = outcomes.next().await {

@@ -98,6 +98,13 @@ pub(super) async fn describe(
 
     let mut text = format!("link {}: {}\n\n", args.selection.name, condition(&link));
     text += &fact("Progress", &reading.text());
+    if let Some(verdict) = link
+        .verdict
+        .as_ref()
+        .filter(|verdict| verdict.tone != "info")
+    {
+        text += &fact("Verdict", &verdict.title);
+    }
     text += &fact("Source cluster", &link.source_cluster);
     text += &link.spec.as_ref().map(settings::text).unwrap_or_default();
 

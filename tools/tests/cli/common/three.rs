@@ -323,7 +323,7 @@ impl ThreeBrokers {
             .count()
     }
 
-    fn cli(&self) -> Cli {
+    pub fn cli(&self) -> Cli {
         self.cluster.cli(&self.addresses.join(","))
     }
 }
