@@ -37,9 +37,9 @@ def axe():
 
 
 @contextlib.contextmanager
-def visit(origin, login=None, refused=()):
+def visit(origin, login=None, refused=(), zone="UTC"):
     """Opens the console. Fails on a request to another host, and on any browser error except the statuses in `refused`."""
-    context = chromium().new_context(base_url=f"{origin}/console", ignore_https_errors=True, viewport=DESKTOP, timezone_id="UTC")
+    context = chromium().new_context(base_url=f"{origin}/console", ignore_https_errors=True, viewport=DESKTOP, timezone_id=zone)
     page, errors = context.new_page(), []
     page.on("console", lambda line: line.type in ("error", "warning") and errors.append(line.text))
     page.on("pageerror", lambda error: errors.append(str(error)))
@@ -74,12 +74,38 @@ def fill(place, fields):
         field = place.get_by_label(label, exact=True)
         if field.evaluate("it => it.tagName") == "SELECT":
             field.select_option(value)
+        elif isinstance(value, bool):
+            field.set_checked(value)
         else:
             field.fill(value)
 
 
 def press(place, name):
     place.get_by_role("button", name=name, exact=True).click()
+
+
+def act(page, button, fields=None, outcome=None, error=None, picture=None, preview=None):
+    """Opens a dialog, fills it in and submits it. Expects a notice with `outcome`, or an error in the dialog.
+
+    With `preview`, the first submission must show that text. The dialog is then filled in with the name that it asks for.
+    """
+    press(page, button)
+    dialog = page.get_by_role("dialog")
+    fill(dialog, fields or {})
+    if preview:
+        dialog.get_by_role("button").last.click()
+        expect(dialog.get_by_role("status").first).to_contain_text(re.compile(preview))
+        if (check := dialog.get_by_label(re.compile("to confirm"))).count():
+            check.fill(dialog.get_by_text(re.compile("to confirm")).inner_text().split()[1])
+    if picture:
+        examine(page, f"dialog-{picture}")
+    dialog.get_by_role("button").last.click()
+    if error:
+        expect(dialog.get_by_role("alert")).to_contain_text(re.compile(error))
+        page.keyboard.press("Escape")
+    else:
+        expect(page.locator("#notice")).to_contain_text(re.compile(outcome))
+    expect(dialog).to_have_count(0)
 
 
 def examine(page, name):

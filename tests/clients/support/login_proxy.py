@@ -118,6 +118,6 @@ def console_follows_groups(cluster: Secured, issuer: Issuer) -> None:
         found = [user.status("/console/api/partitions?name=proxied-old") for user in (operator, outsider, operator, guest)]
         assert found == [200, 403, 200, 403], found
 
-        create = ("/console/api/topic?name=proxied-new", {"partitions": 1, "replication": 0, "configs": {}})
+        create = ("/console/api/changes", {"changes": [{"create_topic": {"name": "proxied-new", "partitions": 1}}]})
         found = [guest.status(*create), operator.status(*create, origin="https://elsewhere.example"), operator.status(*create)]
         assert found == [403, 403, 200], found

@@ -1,6 +1,7 @@
 //! Management calls that a broker forwards to a controller of another version.
 
 use anyhow::ensure;
+use raftline_proto::api::ErrorCode;
 use raftline_proto::backup_api::backups_client::BackupsClient;
 use raftline_proto::backup_api::{CleanBucketRequest, CreateBackupRequest};
 use raftline_proto::balancer_api::balancer_client::BalancerClient;
@@ -8,13 +9,101 @@ use raftline_proto::balancer_api::{
     CancelRequest, ConfigureRequest, DescribeRequest, PlanRequest, StartRequest,
 };
 use raftline_proto::ids::NodeId;
+use raftline_proto::management::management_client::ManagementClient;
+use raftline_proto::management::{self as pb, change::Kind, selection::Position};
+use raftline_wait::eventually_async;
 use tonic::Code;
 use tonic::transport::Channel;
 
 /// Makes every forwarded call through `broker`, and checks that `controller` has performed it.
 pub(super) async fn check_forwarding(broker: Channel, controller: NodeId) -> anyhow::Result<()> {
     check_balancer(BalancerClient::new(broker.clone()), controller).await?;
-    check_backups(BackupsClient::new(broker)).await
+    check_backups(BackupsClient::new(broker.clone())).await?;
+    check_changes(ManagementClient::new(broker)).await
+}
+
+/// Plans and confirms changes whose partitions and coordinators are on brokers of both versions.
+async fn check_changes(mut management: ManagementClient<Channel>) -> anyhow::Result<()> {
+    let probe = management.plan_changes(pb::ChangesRequest::default()).await;
+    if matches!(&probe, Err(status) if status.code() == Code::Unimplemented) {
+        // This broker has the earlier version, and the CLI asks another.
+        return Ok(());
+    }
+
+    for kind in changes_of_a_topic("planned") {
+        let request = |changes| pb::ChangesRequest {
+            changes,
+            is_repeated: false,
+        };
+        let change = pb::Change {
+            kind: Some(kind),
+            state: String::new(),
+        };
+
+        // A new partition has no leader at first.
+        let planned = eventually_async("the plan", async || {
+            let reply = management
+                .plan_changes(request(vec![change.clone()]))
+                .await
+                .ok()?
+                .into_inner();
+            let is_busy = reply
+                .error
+                .as_ref()
+                .is_some_and(|error| error.code() == ErrorCode::Busy);
+            (!is_busy).then_some(reply)
+        })
+        .await;
+        ensure!(planned.error.is_none(), "the plan is {planned:?}");
+
+        let confirmed = planned.plans.into_iter().filter_map(|plan| plan.change);
+        let applied = management.apply_changes(request(confirmed.collect()));
+        let applied = applied.await?.into_inner();
+        ensure!(
+            matches!(&applied.plans[..], [plan] if plan.outcome() == pb::Outcome::Done),
+            "the result is {applied:?}"
+        );
+    }
+
+    Ok(())
+}
+
+/// Changes from the creation of a topic and of a group with the same name to their deletion.
+fn changes_of_a_topic(name: &str) -> [Kind; 6] {
+    [
+        Kind::CreateTopic(pb::CreateTopic {
+            name: name.into(),
+            partitions: 6,
+            ..<_>::default()
+        }),
+        Kind::AlterTopic(pb::ChangeConfigs {
+            name: name.into(),
+            set: [("retention.ms".into(), "1h".into())].into(),
+            reset: Vec::new(),
+        }),
+        Kind::AddPartitions(pb::AddPartitions {
+            name: name.into(),
+            total: 9,
+        }),
+        Kind::ResetOffsets(pb::ResetOffsets {
+            group: name.into(),
+            is_share: false,
+            is_new: true,
+            selections: vec![pb::Selection {
+                topics: vec![name.into()],
+                partitions: Vec::new(),
+                position: Some(Position::End(true)),
+            }],
+        }),
+        Kind::DeleteGroup(pb::DeleteGroup {
+            group: name.into(),
+            ..<_>::default()
+        }),
+        Kind::DeleteTopic(pb::DeleteTopic {
+            name: name.into(),
+            if_exists: false,
+        }),
+    ]
 }
 
 async fn check_balancer(

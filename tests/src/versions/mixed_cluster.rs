@@ -160,11 +160,18 @@ impl<'a> MixedCluster<'a> {
     /// Kills the broker [`LOST`]. `follower` misses a metadata change first, so only `controller`
     /// can win the next election.
     async fn lose_broker(&mut self, controller: NodeId, follower: NodeId) -> anyhow::Result<()> {
-        self.cluster.stop(follower);
+        // The CLI finds the one broker that can plan a change.
         self.run_cli(
-            &["topic", "alter", "lowered", "--config", "retention.ms=-1"],
+            &["topic", "alter", "lowered", "--config", "retention.ms=30d"],
             "",
         )?;
+
+        self.cluster.stop(follower);
+        let configs = [("retention.ms".to_owned(), "-1".to_owned())].into();
+        self.client
+            .admin()
+            .alter_topic("lowered", configs, Vec::new())
+            .await?;
 
         self.cluster.kill(LOST);
         self.cluster.set_program(if follower == NEW {

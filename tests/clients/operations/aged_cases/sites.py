@@ -34,6 +34,11 @@ class AgedSite(BalancedSite):
     def program(self, broker: int) -> pathlib.Path:
         return self.released_binary if broker in self.released_brokers else BROKER
 
+    def cli_command(self, line: str) -> list[str | pathlib.Path]:
+        """Keeps the previous release's CLI until the first broker is upgraded, as docs/upgrades.md says."""
+        program, *arguments = super().cli_command(line)
+        return [RELEASE if self.released_brokers == {1, 2, 3} else program, *arguments]
+
     def fill(self, table_keys: int) -> None:
         self.ok("topic create orders")
         self.produce("orders", "a", "b", "c")

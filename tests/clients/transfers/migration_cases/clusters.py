@@ -26,8 +26,8 @@ def class_path() -> str:
 class Target(Cluster):
     """Three Raftline brokers with a directory for credentials files."""
 
-    def __init__(self) -> None:
-        super().__init__(start=False)
+    def __init__(self, **options: Any) -> None:
+        super().__init__(start=False, **options)
         self.secrets = self.directory / "secrets"
         self.secrets.mkdir()
         self.flags |= {"link-secrets-dir": self.secrets, "auto-create-topics": "false", "cleanup-interval-ms": 500}
