@@ -16,7 +16,7 @@ mod topics;
 mod transactions;
 
 use crate::api_errors;
-use crate::limits::COUNTING_TIME_MAX;
+use crate::limits::{COUNTING_TIME_MAX, PLANNED_PARTITIONS_MAX};
 use crate::table::Call;
 use execution::Work;
 use raftline_proto::api::ErrorCode;
@@ -130,6 +130,13 @@ fn check_request(
             return Err(Refusal::invalid(text).of_change(index));
         };
 
+        if named_items(&kind) > PLANNED_PARTITIONS_MAX {
+            let text = format!(
+                "one change may name at most {PLANNED_PARTITIONS_MAX} configs or partitions"
+            );
+            return Err(Refusal::invalid(text).of_change(index));
+        }
+
         permissions::check(call, mode, &kind)
             .map_err(|denial| Refusal::from(denial).of_change(index))?;
 
@@ -147,6 +154,27 @@ fn check_request(
     }
 
     Ok(checked)
+}
+
+/// Returns the number of configs or partitions that a change names, with repetitions.
+fn named_items(kind: &Kind) -> usize {
+    let selections = match kind {
+        Kind::CreateTopic(it) => return it.configs.len(),
+        Kind::AlterTopic(it) | Kind::AlterGroup(it) => return it.set.len() + it.reset.len(),
+        Kind::DeleteRecords(it) => &it.selections,
+        Kind::ResetOffsets(it) => &it.selections,
+        _ => return 0,
+    };
+
+    selections
+        .iter()
+        .map(|it| {
+            it.topics
+                .len()
+                .max(1)
+                .saturating_mul(it.partitions.len().max(1))
+        })
+        .fold(0, usize::saturating_add)
 }
 
 /// Returns the resource of a change whose plan would be wrong after another change of the same kind.

@@ -19,6 +19,9 @@ use raftline_shard::topic_configs::{ConfigKey, capped};
 use raftline_shard::types::{ControllerCommand, ControllerError};
 use std::collections::BTreeMap;
 
+/// A longer name resembles no config, and would be slow to compare.
+const MISSPELT_NAME_BYTES_MAX: usize = 100;
+
 impl Planner<'_> {
     pub(super) fn create_topic(&self, mut request: CreateTopic) -> Result<Step, Refusal> {
         let cluster = &self.call.broker.cluster;
@@ -266,14 +269,20 @@ fn normalize_topic_configs(configs: &mut Configs) -> Result<(), Refusal> {
     remove_units(configs)
 }
 
+/// Suggests a config for the first unknown name. The controller refuses any other.
 fn check_spelling<'a>(names: impl IntoIterator<Item = &'a String>) -> Result<(), Refusal> {
-    for name in names {
-        units::check_spelling(name).map_err(|why| {
-            Refusal::from(api_errors::error(ErrorCode::InvalidConfig, why)).of_field(name)
-        })?;
-    }
+    let mut unknown = names
+        .into_iter()
+        .filter(|name| ConfigKey::find(name).is_none());
 
-    Ok(())
+    match unknown.next() {
+        Some(name) if name.len() <= MISSPELT_NAME_BYTES_MAX => {
+            units::check_spelling(name).map_err(|why| {
+                Refusal::from(api_errors::error(ErrorCode::InvalidConfig, why)).of_field(name)
+            })
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Returns the new value of each config, or `None` for its default.
@@ -319,7 +328,7 @@ pub(super) fn config_step(
         }
     }
 
-    for name in request.reset.iter().filter(|name| own.contains_key(*name)) {
+    for name in own.keys().filter(|name| request.reset.contains(name)) {
         details.push(format!("{name} to its default"));
     }
 
