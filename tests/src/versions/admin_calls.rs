@@ -31,38 +31,39 @@ async fn check_changes(mut management: ManagementClient<Channel>) -> anyhow::Res
     }
 
     for kind in changes_of_a_topic("planned") {
-        let request = |changes| pb::ChangesRequest {
-            changes,
-            is_repeated: false,
-        };
-        let change = pb::Change {
-            kind: Some(kind),
-            state: String::new(),
-        };
+        let mut changes = vec![pb::Change::from(kind)];
 
-        // A new partition has no leader at first.
-        let planned = eventually_async("the plan", async || {
-            let reply = management
-                .plan_changes(request(vec![change.clone()]))
-                .await
-                .ok()?
-                .into_inner();
-            let is_busy = reply
-                .error
-                .as_ref()
-                .is_some_and(|error| error.code() == ErrorCode::Busy);
-            (!is_busy).then_some(reply)
-        })
-        .await;
-        ensure!(planned.error.is_none(), "the plan is {planned:?}");
+        for expected in [pb::Outcome::Planned, pb::Outcome::Done] {
+            let request = pb::ChangesRequest {
+                changes,
+                is_repeated: false,
+            };
 
-        let confirmed = planned.plans.into_iter().filter_map(|plan| plan.change);
-        let applied = management.apply_changes(request(confirmed.collect()));
-        let applied = applied.await?.into_inner();
-        ensure!(
-            matches!(&applied.plans[..], [plan] if plan.outcome() == pb::Outcome::Done),
-            "the result is {applied:?}"
-        );
+            // New partitions, including those of the group's coordinator, have no leader at first.
+            let reply = eventually_async("a broker that is not busy", async || {
+                let response = match expected {
+                    pb::Outcome::Planned => management.plan_changes(request.clone()).await,
+                    _ => management.apply_changes(request.clone()).await,
+                };
+                let reply = response.ok()?.into_inner();
+                let is_busy = reply
+                    .error
+                    .as_ref()
+                    .is_some_and(|error| error.code() == ErrorCode::Busy);
+                (!is_busy).then_some(reply)
+            })
+            .await;
+
+            ensure!(
+                matches!(&reply.plans[..], [plan] if plan.outcome() == expected),
+                "the reply is {reply:?}"
+            );
+            changes = reply
+                .plans
+                .into_iter()
+                .filter_map(|plan| plan.change)
+                .collect();
+        }
     }
 
     Ok(())
